@@ -3,6 +3,7 @@ package bench
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -10,11 +11,34 @@ import (
 
 	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 // cleanUpTimeout bounds the clean-up after a run, because the broker may be gone.
 const cleanUpTimeout = 5 * time.Second
+
+// topicMaxAge limits the topics that a run creates in a broker of the user, because nobody will run their jobs afterwards.
+const topicMaxAge = 24 * time.Hour
+
+// needTopic creates a topic unless it exists. It never limits a topic that it has not created.
+func (run *Run) needTopic(ctx context.Context, c *client.Client, topic string, queues int) error {
+	if run.Embedded {
+		return rig.NeedTopic(ctx, c, topic, queues)
+	}
+	err := c.CreateTopicWith(ctx, topic, client.TopicOptions{Queues: queues, MaxAge: topicMaxAge})
+	if refusal, ok := errors.AsType[*client.StatusError](err); ok && refusal.Status == protocol.TopicExists {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("bench: topic %s: %w", topic, err)
+	}
+	// This lets --retention-size delete what no group reads. A size limit would also delete the backlog that a run
+	// measures. A broker that refuses the note still has the age limit.
+	call := clienthook.RoundTrip.(func(context.Context, *client.Client, protocol.Opcode, protocol.Body, protocol.Body) error)
+	_ = call(ctx, c, protocol.OpNoteBroadcast, &protocol.NameRequest{Name: topic}, nil)
+	return nil
+}
 
 // cleanUpGroup closes the sessions and deletes the group. It ignores errors, and does nothing if the broker is gone.
 func cleanUpGroup(ctx context.Context, c *client.Client, group string, sessions []*client.Session) {

@@ -140,7 +140,7 @@ func (run *Run) newTaking(ctx context.Context, clients []*client.Client) (*takin
 		whole: run.Lane("pop_ack", true), pops: run.Lane("pop", false), acks: run.Lane("ack", false),
 	}
 	var err error
-	if t.sessions, err = subscribe(ctx, clients, t.topics, t.group, run.Queues); err != nil {
+	if t.sessions, err = run.subscribe(ctx, clients, t.topics, t.group, run.Queues); err != nil {
 		return t, err
 	}
 	takers := len(t.sessions) * run.Window
@@ -189,9 +189,9 @@ func (t *taking) report(run *Run) {
 // subscribe creates the group and any missing topics, opens a session on each client, and binds the group to the topics
 // at their current end. If it returns nil sessions, it did not create the group, and the caller must not delete it: an
 // existing group of that name belongs to another user.
-func subscribe(ctx context.Context, clients []*client.Client, topics []string, group string, queues int) ([]*client.Session, error) {
+func (run *Run) subscribe(ctx context.Context, clients []*client.Client, topics []string, group string, queues int) ([]*client.Session, error) {
 	for _, topic := range topics {
-		if err := rig.NeedTopic(ctx, clients[0], topic, queues); err != nil {
+		if err := run.needTopic(ctx, clients[0], topic, queues); err != nil {
 			return nil, err
 		}
 	}

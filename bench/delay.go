@@ -78,7 +78,7 @@ func (w *delayWorkload) Run(ctx context.Context, run *Run) error {
 		return err
 	}
 	defer rig.CloseAll(d.clients)
-	if err := rig.NeedTopic(ctx, d.clients[0], d.topic, run.Queues); err != nil {
+	if err := run.needTopic(ctx, d.clients[0], d.topic, run.Queues); err != nil {
 		return err
 	}
 	memory := run.watchMemory(ctx)
@@ -128,7 +128,7 @@ func (d *delaying) sendPlain(ctx context.Context, lane *Lane) (err error) {
 		defer rig.CloseAll(clients)
 	}
 	topic := d.topic + "-plain"
-	if err := rig.NeedTopic(ctx, clients[0], topic, run.Queues); err != nil {
+	if err := run.needTopic(ctx, clients[0], topic, run.Queues); err != nil {
 		return err
 	}
 	return d.send(ctx, clients, topic, lane, math.MaxUint64, time.Now().Add(run.Duration))

@@ -270,7 +270,7 @@ func (b *beatingSessions) measure(ctx context.Context, clients []*client.Client)
 // connection.
 func (b *beatingSessions) startWaitingPops(ctx context.Context, c *client.Client) (*FrameConn, error) {
 	topic := b.run.Group + "-empty"
-	if err := rig.NeedTopic(ctx, c, topic, b.run.Queues); err != nil {
+	if err := b.run.needTopic(ctx, c, topic, b.run.Queues); err != nil {
 		return nil, err
 	}
 	h, err := b.run.Target.DialFrameConn(ctx)

@@ -75,7 +75,7 @@ func (w *keptWorkload) Run(ctx context.Context, run *Run) error {
 		return err
 	}
 	defer rig.CloseAll(clients)
-	sessions, err := subscribe(ctx, clients[:1], run.topics(), run.Group, run.Queues)
+	sessions, err := run.subscribe(ctx, clients[:1], run.topics(), run.Group, run.Queues)
 	defer cleanUpGroup(ctx, clients[0], run.Group, sessions)
 	if err != nil {
 		return err

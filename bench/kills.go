@@ -126,7 +126,7 @@ func (w *killsWorkload) Run(ctx context.Context, run *Run) error {
 	}
 	defer rig.CloseAll(clients)
 	admin := clients[0]
-	if err := rig.NeedTopic(ctx, admin, run.Group, 1); err != nil {
+	if err := run.needTopic(ctx, admin, run.Group, 1); err != nil {
 		return err
 	}
 	if err := admin.CreateGroupWith(ctx, run.Group, client.GroupOptions{Profile: "jobs", SessionTimeout: jobsTimeout}); err != nil {

@@ -84,7 +84,7 @@ func (run *Run) load(ctx context.Context, h handling) error {
 	}
 	defer rig.CloseAll(consumers)
 	// The group starts at the current end of the topics.
-	sessions, err := subscribe(ctx, consumers[:1], run.topics(), run.Group, run.Queues)
+	sessions, err := run.subscribe(ctx, consumers[:1], run.topics(), run.Group, run.Queues)
 	if sessions != nil {
 		defer cleanUpGroup(ctx, producers[0], run.Group, nil)
 	}

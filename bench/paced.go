@@ -33,7 +33,7 @@ func (run *Run) newPaced(ctx context.Context, name string) (p *paced, err error)
 	if p.clients, err = run.dialAll(ctx, "leasemq bench, beside", 2); err != nil {
 		return nil, err
 	}
-	sessions, err := subscribe(ctx, p.clients[1:], []string{name}, name, run.Queues)
+	sessions, err := run.subscribe(ctx, p.clients[1:], []string{name}, name, run.Queues)
 	if err != nil {
 		rig.CloseAll(p.clients)
 		return nil, err

@@ -116,7 +116,7 @@ type sender struct {
 // repeatedly.
 func (run *Run) newSending(ctx context.Context, clients []*client.Client, lane *Lane) (*sending, error) {
 	for _, topic := range run.topics() {
-		if err := rig.NeedTopic(ctx, clients[0], topic, run.Queues); err != nil {
+		if err := run.needTopic(ctx, clients[0], topic, run.Queues); err != nil {
 			return nil, err
 		}
 	}

@@ -79,7 +79,7 @@ func (w *unreadWorkload) Run(ctx context.Context, run *Run) error {
 		return err
 	}
 	if w.waiting {
-		err = rig.NeedTopic(ctx, clients[0], run.Topic, run.Queues)
+		err = run.needTopic(ctx, clients[0], run.Topic, run.Queues)
 	} else {
 		err = fill()
 	}
@@ -188,7 +188,7 @@ func (run *Run) newBeside(ctx context.Context, c *client.Client, newcomer bool) 
 		name, suffix, rate = "new_client", "-new", newcomerRate
 	}
 	b := &beside{run: run, topic: run.Topic + suffix, group: run.Group + suffix, newcomer: newcomer, rate: rate}
-	sessions, err := subscribe(ctx, []*client.Client{c}, []string{b.topic}, b.group, run.Queues)
+	sessions, err := run.subscribe(ctx, []*client.Client{c}, []string{b.topic}, b.group, run.Queues)
 	if err != nil {
 		return nil, err
 	}

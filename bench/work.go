@@ -73,7 +73,7 @@ func (w *workWorkload) Run(ctx context.Context, run *Run) error {
 		return err
 	}
 	defer rig.CloseAll(clients)
-	sessions, err := subscribe(ctx, clients[:1], run.topics(), run.Group, run.Queues)
+	sessions, err := run.subscribe(ctx, clients[:1], run.topics(), run.Group, run.Queues)
 	if sessions != nil {
 		defer cleanUpGroup(ctx, clients[0], run.Group, nil)
 	}

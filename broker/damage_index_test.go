@@ -176,6 +176,7 @@ func TestRetentionKeepsALateMessageWhoseIndexEntryIsLost(t *testing.T) {
 	r := newRig(t, func(o *Options) { o.SegmentBytes, o.Retention = lateSegment, Retention{Age: 10 * time.Minute} })
 	m, c := &mendRig{rig: r}, r.dial()
 	c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "q", Queues: 1}, nil)
+	c.keepNothing("q")
 	c.send("q", after(8*time.Minute, "late"))
 	record := r.e.Log().Appended()
 	r.fillNumbered(c, 2)

@@ -342,7 +342,9 @@ func TestSettledLogGoesFromAFullDisk(t *testing.T) {
 				o.FS, o.Watermark, o.SegmentBytes, o.Retention.Bytes = disk, 90, segment, x.bytes
 			})
 			c := r.dial()
-			r.fill(c, "jobs", 4)
+			for r.e.Log().Appended() < 4*segment {
+				c.sendBodies("jobs", strings.Repeat("x", 8000))
+			}
 			r.cover()
 			disk.free.Store(0)
 			r.pass(time.Minute)

@@ -34,6 +34,7 @@ func TestWatermarkRefusesWithAdviceThatHelps(t *testing.T) {
 			r := newRig(t, func(o *Options) { o.FS, o.Watermark, o.SegmentBytes = disk, x.watermark, mib })
 			c := r.dial()
 			c.sendBodies("jobs", "first")
+			c.keepNothing("jobs")
 			for range 8 * x.storedMiB {
 				c.sendBodies("jobs", strings.Repeat("x", mib/8))
 			}

@@ -11,6 +11,9 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
+// ruleReadUpTo is the number under which state.Topic.ReadUpTo is stored.
+const ruleReadUpTo = 201
+
 // recordVersion is the first format version that has a record. Types that are not listed count as those of the newest.
 func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 	t.Helper()
@@ -97,6 +100,9 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 	case codec.TypeTopicRules:
 		var r codec.TopicRules
 		decode(&r)
+		if slices.ContainsFunc(r.Rules, func(x codec.Rule) bool { return x.Number == ruleReadUpTo }) {
+			return 14
+		}
 		for _, x := range r.Rules {
 			if x.Number > 2 && protocol.TopicRuleNumbered(x.Number) != nil {
 				return 7

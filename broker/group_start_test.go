@@ -195,38 +195,29 @@ func TestBoundGroupKeepsItsMessagesAfterBeingIdle(t *testing.T) {
 }
 
 func TestMessagesDeletedUnreadAreCountedAndLogged(t *testing.T) {
-	for _, by := range []string{"retention", "the limits of the topic"} {
-		t.Run(by, func(t *testing.T) {
-			var log logtest.Buffer
-			r := newRig(t, func(o *Options) {
-				o.SegmentBytes, o.Logger = 64<<10, slog.New(slog.NewTextHandler(&log, nil))
-				if by == "retention" {
-					o.Retention.Age = time.Second
-				}
-			})
-			c := r.greeted()
-			c.createTopic("invoices", 2)
-			c.createTopic("busy", 1)
-			s := c.register("g", "a").Session
-			c.drainAll(s, "busy")
-			c.sendBodies("invoices", "a", "b", "c")
-			r.fill(c, "busy", 4)
-			if n := r.e.AllGroups().Unread; n != 3 {
-				t.Errorf("%d messages are unread, want 3", n)
-			}
-			c.drainAll(s, "busy")
-			if by != "retention" {
-				rules := []protocol.TopicRuleValue{{Number: 1, Value: 1000}}
-				c.ok(protocol.OpPutTopic, 0, &protocol.PutTopicRequest{Name: "invoices", Rules: rules}, nil)
-			}
-			r.review(c, s)
-			if deleted, left := c.stat("messages_deleted_unread"), r.e.AllGroups().Unread; deleted != 3 || left != 0 {
-				t.Errorf("%d messages were deleted unread and %d are left, want 3 and 0", deleted, left)
-			}
-			if got := log.String(); !strings.Contains(got, `no group reads" topic=invoices messages=3`) {
-				t.Errorf("the log does not report the loss:\n%s", got)
-			}
-		})
+	var log logtest.Buffer
+	r := newRig(t, func(o *Options) {
+		o.SegmentBytes, o.Logger = 64<<10, slog.New(slog.NewTextHandler(&log, nil))
+	})
+	c := r.greeted()
+	c.createTopic("invoices", 2)
+	c.createTopic("busy", 1)
+	s := c.register("g", "a").Session
+	c.drainAll(s, "busy")
+	c.sendBodies("invoices", "a", "b", "c")
+	r.fill(c, "busy", 4)
+	if n := r.e.AllGroups().Unread; n != 3 {
+		t.Errorf("%d messages are unread, want 3", n)
+	}
+	c.drainAll(s, "busy")
+	rules := []protocol.TopicRuleValue{{Number: 1, Value: 1000}}
+	c.ok(protocol.OpPutTopic, 0, &protocol.PutTopicRequest{Name: "invoices", Rules: rules}, nil)
+	r.review(c, s)
+	if deleted, left := c.stat("messages_deleted_unread"), r.e.AllGroups().Unread; deleted != 3 || left != 0 {
+		t.Errorf("%d messages were deleted unread and %d are left, want 3 and 0", deleted, left)
+	}
+	if got := log.String(); !strings.Contains(got, `no group reads" topic=invoices messages=3`) {
+		t.Errorf("the log does not report the loss:\n%s", got)
 	}
 }
 

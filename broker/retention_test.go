@@ -59,6 +59,7 @@ func TestWhatAGroupNeedsStays(t *testing.T) {
 	// Given a group that has not come to a message,
 	r := newRig(t, func(o *Options) { o.SegmentBytes = 64 << 10 })
 	c := r.dial()
+	c.createGroup("g", protocol.GroupRules{HoldMs: 7 * 24 * 3_600_000})
 	s := c.register("g", "a")
 	c.sendBodies("jobs", "first", "second")
 	p := c.pop(popRequest(s.Session, "jobs", 1))
@@ -75,7 +76,7 @@ func TestWhatAGroupNeedsStays(t *testing.T) {
 	if first := r.e.Log().First(); first != mmaplog.FirstPosition {
 		t.Fatalf("the log begins at %d", first)
 	}
-	// and all of it when that comes to a week: what it had not settled is dropped, counted and told.
+	// and all of it when that comes to its hold: what it had not settled is dropped, counted and told.
 	r.pass(6 * 24 * time.Hour)
 	if first := r.e.Log().First(); first != mmaplog.FirstPosition {
 		t.Fatalf("the log begins at %d without a warning", first)

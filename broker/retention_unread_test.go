@@ -122,7 +122,7 @@ func TestTooManyUnreadMessagesKeepTheLog(t *testing.T) {
 		t.Errorf("%d messages are kept, at most %d are to be", n, most)
 	}
 	rows, _ := c.listBacklog("slow", "away")
-	if x := rows[[2]string{"slow", "away"}]; x.Ready != 120 || x.KeptLog == 0 || !strings.Contains(x.KeptWhy, "too much to be copied") {
+	if x := rows[[2]string{"slow", "away"}]; x.Ready != 120 || x.KeptLog == 0 || !strings.Contains(x.KeptWhy, "group unsubscribe away --topic slow --yes") {
 		t.Errorf("%+v", x)
 	}
 	if got := c.drainAll(c.register("away", "c").Session, "slow"); len(got) != 120 {

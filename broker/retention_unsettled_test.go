@@ -188,7 +188,7 @@ func TestWhoKeepsOldLogIsTold(t *testing.T) {
 	r.beatFor(c, s, retention.ReviewEveryMs*time.Millisecond)
 	// then that topic is named, and no other one;
 	rows, _ := c.listBacklog("", "g")
-	if x := rows[[2]string{"jobs", "g"}]; x.KeptLog < 4*64<<10 || !strings.Contains(x.KeptWhy, "offset") || !strings.Contains(x.KeptWhy, "too much") {
+	if x := rows[[2]string{"jobs", "g"}]; x.KeptLog < 4*64<<10 || !strings.Contains(x.KeptWhy, "group g, which is behind in jobs. ") {
 		t.Errorf("%+v", x)
 	}
 	if x := rows[[2]string{"idle", "g"}]; x.KeptLog != 0 || x.KeptWhy != "" {

@@ -18,13 +18,21 @@ import (
 
 func shortLog(o *Options) { o.SegmentBytes, o.Retention.Age = 64<<10, time.Second }
 
-// fill sends messages until the log has so many more segments.
+// fill sends messages until the log has so many more segments. Without a group, the topic does not keep them.
 func (r *rig) fill(c *conn, topic string, segments int) {
 	r.t.Helper()
 	body := strings.Repeat("x", 8000)
 	for end := r.e.Log().Appended() + uint64(segments)*uint64(r.e.Log().Recovery().SegmentBytes); r.e.Log().Appended() < end; {
 		c.sendBodies(topic, body)
 	}
+	if segments > 0 {
+		c.keepNothing(topic)
+	}
+}
+
+// keepNothing lets the messages of a topic expire although it has no group.
+func (c *conn) keepNothing(topic string) {
+	c.ok(protocol.OpNoteBroadcast, 0, &protocol.NameRequest{Name: topic}, nil)
 }
 
 // calm lets the time go by in which nothing is removed after a large jump of the clock. The lease clock does not
@@ -113,6 +121,7 @@ func lateRig(t *testing.T, r Retention, late bool) (*rig, *conn) {
 	x := newRig(t, func(o *Options) { o.SegmentBytes, o.Retention = lateSegment, r })
 	c := x.dial()
 	c.call(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "q", Queues: 1})
+	c.keepNothing("q")
 	if late {
 		c.send("q", after(time.Second, "late"))
 	}

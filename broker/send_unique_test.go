@@ -234,6 +234,7 @@ func TestUniqueKeyWithoutGroupsLastsUntilRetention(t *testing.T) {
 	u := newUniqueRig(t, protocol.UniqueUntilEnded, nil)
 	u.free("at first")
 	u.taken("while the job is stored")
+	u.c.keepNothing("jobs")
 	u.fillAndRetire(2)
 	u.free("when retention has deleted the job")
 }

@@ -120,6 +120,7 @@ func TestRightsOfEveryRequest(t *testing.T) {
 		protocol.OpUpdateTopic:   {&protocol.UpdateTopicRequest{Name: "orders", Queues: 8}, "manage topic:orders"},
 		protocol.OpPutTopic:      {&protocol.PutTopicRequest{Name: "orders", Queues: 8}, "manage topic:orders"},
 		protocol.OpDeleteTopic:   {&protocol.NameRequest{Name: "orders"}, "manage topic:orders"},
+		protocol.OpNoteBroadcast: {&protocol.NameRequest{Name: "orders"}, "look topic:orders"},
 		protocol.OpPurgeTopic:    {&protocol.NameRequest{Name: "orders"}, "manage topic:orders"},
 		protocol.OpCreateGroup:   {&protocol.GroupRequest{Name: "billing"}, "manage group:billing"},
 		protocol.OpUpdateGroup:   {&protocol.GroupRequest{Name: "billing"}, "manage group:billing"},

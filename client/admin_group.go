@@ -49,7 +49,7 @@ type GroupOptions struct {
 	// MaxInFlight is the maximum number of the group's leases per queue. Default and maximum: 10,000.
 	MaxInFlight int
 	// Hold is how long the group's unfinished messages are protected from retention after its last session has ended. A
-	// negative value means forever. Default: 7 days.
+	// negative value means forever, which is the default.
 	Hold time.Duration
 	// From is where the group starts in a topic that it has not read before. Latest means the time of this call, and
 	// AtOffset is not allowed. Default: Earliest.

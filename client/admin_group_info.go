@@ -36,7 +36,7 @@ type GroupSummary = protocol.GroupSummary
 //	MaxExpiries      uint8      expiries that make a message dead: reported as 5, but enforced only if set
 //	MaxSessionLosses uint8      session losses that make a message dead: reported as 3, but enforced only if set
 //	MaxInFlight      uint32     maximum number of leases per queue: 10,000
-//	HoldMs           uint64     how long messages are kept without a session, or protocol.HoldForever: 604,800,000
+//	HoldMs           uint64     how long messages are kept without a session, or protocol.HoldForever: no limit
 //	Ordered          bool       whether messages with one order key run one at a time, in order: no
 //	Assigned         bool       whether each queue belongs to one consumer: no
 //	PauseMs          uint64     remaining time of a pause (Client.PauseGroup): none

@@ -70,7 +70,7 @@ func TestCommentOfGroupRulesTellsTheDefaults(t *testing.T) {
 			want = "refused"
 		case x.Unit == protocol.Word:
 			want = fields.Field(i).Type.Name() + strings.ToUpper(want[:1]) + want[1:]
-		case x.Default != 0: // 10,000
+		case x.Default != 0 && x.Default != x.Unlimited: // 10,000
 			want = fmt.Sprint(x.Default)
 			for at := len(want) - 3; at > 0; at -= 3 {
 				want = want[:at] + "," + want[at:]

@@ -64,8 +64,12 @@ type Backlog struct {
 	// they include excluded messages until a pop has skipped them.
 	Filtered bool
 
+	// Expiring reports that the topic has no group and does not keep its messages for one, for example because a broadcast
+	// reads it.
+	Expiring bool
+
 	// KeptLog is the number of bytes of log that retention cannot delete because of these messages, measured from the
-	// oldest file to the end of the log. KeptWhy gives the reason in words.
+	// oldest file to the end of the log. KeptWhy gives the reason and the remedy in words.
 	KeptLog uint64
 	KeptWhy string
 
@@ -129,7 +133,7 @@ func (c *Client) Backlog(ctx context.Context, f BacklogFilter) ([]Backlog, error
 			row.Suspects, row.Isolated, row.AtRate, row.AtMaxInFlight = uint64(x.Suspects), int(x.Isolated), x.AtRate, x.AtMaxInFlight
 			row.Suspended, row.AtMemoryLimit = suspended[i], slices.Contains(page.MemoryHolds, uint32(i))
 			row.AtDiskLimit = slices.Contains(page.DiskHolds, uint32(i))
-			row.Holdups = reasons[i]
+			row.Holdups, row.Expiring = reasons[i], slices.Contains(page.Expiring, uint32(i))
 			found[BacklogFilter{row.Topic, row.Group}] = row
 		}
 		if request.From = page.Next; page.Next == 0 {

@@ -2,10 +2,8 @@
 # namespace "default", from the chart or a manifest. Replace the image and the command by yours, then run:
 #
 #   leasemq topic create prompts
-#   leasemq group create inference --topic prompts --profile jobs --hold forever
+#   leasemq group create inference --topic prompts --profile jobs
 #   kubectl apply -f keda.yaml
-#
-# Without --hold forever, a group stops protecting its jobs from retention after a week without workers.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

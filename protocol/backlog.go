@@ -80,7 +80,7 @@ type SuspendedCount struct {
 // ListBacklogAnswer is one page. An empty page need not be the last.
 //
 //wire:layout "LIST_BACKLOG answer" Next Rows Holdups:placeholder Suspended:placeholder MemoryHolds:placeholder
-//wire:layout DiskHolds:placeholder Reasons:placeholder HeldUp:optional
+//wire:layout DiskHolds:placeholder Reasons:placeholder HeldUp:placeholder Expiring:optional
 type ListBacklogAnswer struct {
 	Next uint64 // From for the next page; 0 if this page is the last
 	Rows []Backlog
@@ -98,6 +98,9 @@ type ListBacklogAnswer struct {
 	Reasons []HoldupReason
 	// HeldUp has an entry for each reason of each row, the most decisive reason first; only with FeatureHoldupReasons.
 	HeldUp []RowReason
+	// Expiring has the index of each row of a topic that has no group and does not keep its messages for one; only with
+	// FeatureExpiringTopics.
+	Expiring []uint32
 }
 
 func (m *ListBacklogRequest) Validate() error {

@@ -1229,7 +1229,7 @@ func (m *ListBacklogAnswer) Append(dst []byte) []byte {
 		dst = appendShort(dst, x.Group)
 		dst = appendText(dst, x.KeptWhy)
 	}
-	if len(m.Holdups) == 0 && len(m.Suspended) == 0 && len(m.MemoryHolds) == 0 && len(m.DiskHolds) == 0 && len(m.Reasons) == 0 && len(m.HeldUp) == 0 {
+	if len(m.Holdups) == 0 && len(m.Suspended) == 0 && len(m.MemoryHolds) == 0 && len(m.DiskHolds) == 0 && len(m.Reasons) == 0 && len(m.HeldUp) == 0 && len(m.Expiring) == 0 {
 		return dst
 	}
 	dst = appendCount(dst, len(m.Holdups))
@@ -1241,7 +1241,7 @@ func (m *ListBacklogAnswer) Append(dst []byte) []byte {
 		dst = appendBool(dst, x.AtRate)
 		dst = appendBool(dst, x.AtMaxInFlight)
 	}
-	if len(m.Suspended) == 0 && len(m.MemoryHolds) == 0 && len(m.DiskHolds) == 0 && len(m.Reasons) == 0 && len(m.HeldUp) == 0 {
+	if len(m.Suspended) == 0 && len(m.MemoryHolds) == 0 && len(m.DiskHolds) == 0 && len(m.Reasons) == 0 && len(m.HeldUp) == 0 && len(m.Expiring) == 0 {
 		return dst
 	}
 	dst = appendCount(dst, len(m.Suspended))
@@ -1250,21 +1250,21 @@ func (m *ListBacklogAnswer) Append(dst []byte) []byte {
 		dst = appendU32(dst, x.Row)
 		dst = appendU64(dst, x.Jobs)
 	}
-	if len(m.MemoryHolds) == 0 && len(m.DiskHolds) == 0 && len(m.Reasons) == 0 && len(m.HeldUp) == 0 {
+	if len(m.MemoryHolds) == 0 && len(m.DiskHolds) == 0 && len(m.Reasons) == 0 && len(m.HeldUp) == 0 && len(m.Expiring) == 0 {
 		return dst
 	}
 	dst = appendCount(dst, len(m.MemoryHolds))
 	for i := range m.MemoryHolds {
 		dst = appendU32(dst, m.MemoryHolds[i])
 	}
-	if len(m.DiskHolds) == 0 && len(m.Reasons) == 0 && len(m.HeldUp) == 0 {
+	if len(m.DiskHolds) == 0 && len(m.Reasons) == 0 && len(m.HeldUp) == 0 && len(m.Expiring) == 0 {
 		return dst
 	}
 	dst = appendCount(dst, len(m.DiskHolds))
 	for i := range m.DiskHolds {
 		dst = appendU32(dst, m.DiskHolds[i])
 	}
-	if len(m.Reasons) == 0 && len(m.HeldUp) == 0 {
+	if len(m.Reasons) == 0 && len(m.HeldUp) == 0 && len(m.Expiring) == 0 {
 		return dst
 	}
 	dst = appendCount(dst, len(m.Reasons))
@@ -1274,7 +1274,7 @@ func (m *ListBacklogAnswer) Append(dst []byte) []byte {
 		dst = appendText(dst, x.Name)
 		dst = appendText(dst, x.Text)
 	}
-	if len(m.HeldUp) == 0 {
+	if len(m.HeldUp) == 0 && len(m.Expiring) == 0 {
 		return dst
 	}
 	dst = appendCount(dst, len(m.HeldUp))
@@ -1282,6 +1282,13 @@ func (m *ListBacklogAnswer) Append(dst []byte) []byte {
 		x := &m.HeldUp[i]
 		dst = appendU32(dst, x.Row)
 		dst = append(dst, x.Reason)
+	}
+	if len(m.Expiring) == 0 {
+		return dst
+	}
+	dst = appendCount(dst, len(m.Expiring))
+	for i := range m.Expiring {
+		dst = appendU32(dst, m.Expiring[i])
 	}
 	return dst
 }
@@ -1399,8 +1406,21 @@ func (m *ListBacklogAnswer) Decode(b []byte) error {
 			x.Row = r.u32("row")
 			x.Reason = r.u8("reason")
 		}
-		if len(m.HeldUp) == 0 {
+		r.list = ""
+		if len(m.HeldUp) == 0 && len(r.b) == 0 {
 			r.fail(Invalid, "held up", 0, "is present but empty")
+		}
+	}
+	if len(r.b) == 0 {
+		m.Expiring = m.Expiring[:0]
+	} else {
+		m.Expiring = resize(m.Expiring, r.count("expiring", 4, 0))
+		for i := range m.Expiring {
+			r.entry("expiring", i)
+			m.Expiring[i] = r.u32("expiring")
+		}
+		if len(m.Expiring) == 0 {
+			r.fail(Invalid, "expiring", 0, "is present but empty")
 		}
 	}
 	return r.done()

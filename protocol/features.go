@@ -164,6 +164,9 @@ const (
 	// feature.
 	FeatureHoldupReasons uint64 = 1 << 50
 
+	// FeatureExpiringTopics: the answer to LIST_BACKLOG may end with ListBacklogAnswer.Expiring.
+	FeatureExpiringTopics uint64 = 1 << 19
+
 	// FeatureReplace: a message in a SEND may have the flag of codec.Message.Replace.
 	FeatureReplace uint64 = 1 << 30
 
@@ -202,6 +205,7 @@ const (
 	Features = FeatureDuplicates |
 		FeatureSuspects | FeatureWills | FeatureDirectWills | FeatureLeaving | FeatureShard |
 		FeatureSteps | FeatureStepRecovery |
+		FeatureExpiringTopics |
 		FeatureHistories | FeatureListedTags |
 		FeatureStalledHandlers | FeatureEndings | FeatureLeaseClock |
 		FeaturePriorities | FeatureSites |

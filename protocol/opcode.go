@@ -107,6 +107,8 @@ const (
 	OpMove      Opcode = 0x52
 	OpReadLog   Opcode = 0x53
 
+	OpNoteBroadcast Opcode = 0x54
+
 	// OpSessionEnded is pushed when a session that the connection has used ends (body: SessionEnded).
 	OpSessionEnded Opcode = 0x80
 	// OpDrain is pushed when the broker begins to shut down gracefully (no body).

@@ -111,6 +111,7 @@ var opcodeTable = [256]opcodeRow{
 	OpListMembers:     {name: "LIST_MEMBERS", traits: repeatable},
 	OpChangeCluster:   {name: "CHANGE_CLUSTER", traits: lookup, action: "cluster transfer"},
 	OpSubscribe:       {name: "SUBSCRIBE", traits: writes | lookup, action: "group update"},
+	OpNoteBroadcast:   {name: "NOTE_BROADCAST", traits: writes, action: "topic update"},
 	OpListFailures:    {name: "LIST_FAILURES", traits: repeatable | listAnswer},
 	OpListHidden:      {name: "LIST_HIDDEN", traits: repeatable | listAnswer},
 	OpPeekDelayed:     {name: "PEEK_DELAYED", traits: repeatable | lookup | dataAnswer | aliasesFrame},

@@ -6,7 +6,6 @@ const (
 	defaultSessionTimeoutMs = 10_000
 	defaultBackOffMinMs     = 1000
 	defaultBackOffMaxMs     = 5 * 60 * 1000
-	defaultHoldMs           = 7 * 24 * 60 * 60 * 1000
 	defaultDeadForMs        = 30 * 24 * 60 * 60 * 1000
 	defaultRatePerMs        = 1000
 	defaultMoveMs           = 30_000

@@ -201,8 +201,8 @@ var Rules = []Rule{
 		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.MaxInFlight }),
 	},
 	{
-		Number: 14, Name: "hold", Flag: "hold", Default: defaultHoldMs, Least: MinHoldMs, Most: HoldForever, Unlimited: HoldForever,
-		Meaning:   "how long unfinished jobs are protected from retention after the last session has ended",
+		Number: 14, Name: "hold", Flag: "hold", Default: HoldForever, Least: MinHoldMs, Most: HoldForever, Unlimited: HoldForever,
+		Meaning:   "time without a session after which retention may delete the group's unfinished jobs",
 		ruleField: numberField(func(r *GroupRules) *uint64 { return &r.HoldMs }),
 	},
 	{

@@ -84,6 +84,7 @@ var featureNames = map[uint64]string{
 	FeatureMemberDetails:   "MEMBER_DETAILS",
 	FeatureSupersede:       "SUPERSEDE",
 	FeatureMemoryHold:      "MEMORY_HOLD",
+	FeatureExpiringTopics:  "EXPIRING_TOPICS",
 	FeatureDiskHold:        "DISK_HOLD",
 	FeatureHoldupReasons:   "HOLDUP_REASONS",
 	FeatureWills:           "WILLS",

@@ -119,7 +119,7 @@ func describe(b *strings.Builder, name string, v reflect.Value) {
 			}
 			switch v.Interface().(type) {
 			case ListBacklogAnswer, ListOpenAnswer, ResetGroupAnswer, PopAnswer:
-				optional := []string{"members", "suspended", "memory holds", "disk holds", "reasons", "held up", "awaited", "signals"}
+				optional := []string{"members", "suspended", "memory holds", "disk holds", "reasons", "held up", "expiring", "awaited", "signals"}
 				if slices.Contains(optional, field) && v.Field(i).IsZero() {
 					continue
 				}
@@ -424,6 +424,14 @@ func vectors() []vector {
 			Holdups: []Holdup{{AtRate: true}}, Suspended: []SuspendedCount{{Jobs: 7}}, MemoryHolds: []uint32{0}, DiskHolds: []uint32{0},
 			Reasons: []HoldupReason{{Cause: "paused", Name: "a pause", Text: "the group {group} is paused"}}, HeldUp: []RowReason{{}},
 		}).of("HOLDUPS").of("STEPS").of("MEMORY_HOLD").of("DISK_HOLD").of("HOLDUP_REASONS").of("held-up rows"),
+		answer("LIST_BACKLOG", OpListBacklog, &ListBacklogAnswer{
+			Rows:    []Backlog{{Topic: "tasks", Group: "tasks", Ready: 1, Waiting: 90_000, Open: 90_001, Sent: 90_001}, {Topic: "pushes", Sent: 7}},
+			Holdups: []Holdup{{AtRate: true}}, Suspended: []SuspendedCount{{Jobs: 7}}, MemoryHolds: []uint32{0}, DiskHolds: []uint32{0},
+			Reasons: []HoldupReason{{Cause: "paused", Name: "a pause", Text: "the group {group} is paused"}}, HeldUp: []RowReason{{}},
+			Expiring: []uint32{1},
+		}).of("HOLDUPS").of("STEPS").of("MEMORY_HOLD").of("DISK_HOLD").of("HOLDUP_REASONS").of("held-up rows").of("EXPIRING_TOPICS"),
+		request("NOTE_BROADCAST", OpNoteBroadcast, &NameRequest{Name: "pushes"}),
+		answer("NOTE_BROADCAST", OpNoteBroadcast, nil),
 		request("SHOW_TIMELINE", OpShowTimeline, &ShowTimelineRequest{SpanMs: 3_600_000, MaxPoints: 720, Groups: []string{"billing"}}),
 		answer("SHOW_TIMELINE", OpShowTimeline, &ShowTimelineAnswer{Points: []TimelinePoint{
 			{AgeMs: 1200, IntervalMs: 5000, Backlog: 4711, Retrying: 600, WaitMs: 93_000, Done: 250, Failed: 12},

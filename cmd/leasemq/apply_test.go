@@ -92,7 +92,7 @@ func groupRuleSamples(x *protocol.Rule) []string {
 	case protocol.Moment:
 		return []string{"2020-01-02T03:04:05.678Z", earliest, latest}
 	case protocol.Milliseconds:
-		if samples = []string{fmt.Sprintf("%dms", max(x.Default-1, x.Least+1)%x.Most)}; x.Default == 0 {
+		if samples = []string{fmt.Sprintf("%dms", max(x.Default-1, x.Least+1)%x.Most)}; x.Default == 0 || x.Default == x.Unlimited {
 			samples = []string{"2h"}
 		}
 		if x.Unlimited != 0 {

@@ -79,8 +79,8 @@ func (a *app) benchCommand() *cobra.Command {
   leasemq bench e2e --embedded       how long a message takes from its sender to a handler
   leasemq bench kills --embedded     how soon another worker starts the job of a killed worker
 
---embedded starts a temporary broker. Without it, the load goes to the broker at --addr, where the
-messages stay. The command then says how to remove them.
+--embedded starts a temporary broker. Without it, the load goes to the broker at --addr. A topic that
+the benchmark creates there gets --max-age 24h, and the command says how to remove its messages sooner.
 
 A single run is noisy. --rounds repeats it, and reports the median and the range. --size and --batch
 take lists, and the report then has one row for each combination:

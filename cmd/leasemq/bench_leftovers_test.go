@@ -52,6 +52,20 @@ func TestBenchSaysWhatItLeavesAndHowToRemoveIt(t *testing.T) {
 	}
 }
 
+func TestBenchLimitsOnlyTheTopicsThatItCreates(t *testing.T) {
+	t.Parallel()
+	b := startBroker(t, testdir.New(t), "")
+	commandLine(t, b, "topic create orders")
+	for topic, limited := range map[string]bool{"orders": false, "bench": true} {
+		commandLine(t, b, "bench send --messages 10 --topic "+topic)
+		for line := range strings.Lines(commandLine(t, b, "topic list").stdout) {
+			if strings.HasPrefix(line, topic+" ") && (strings.Contains(line, "24h") != limited || strings.Contains(line, "expire") != limited) {
+				t.Errorf("topic list says: %s", line)
+			}
+		}
+	}
+}
+
 func TestBenchWarnsThatRemovalDeletesEarlierMessages(t *testing.T) {
 	t.Parallel()
 	b := startBroker(t, testdir.New(t), "")

@@ -108,6 +108,11 @@ type topicBacklog struct {
 	Groups  []topicWork `json:"groups"` // the groups that read the topic, largest backlog first
 
 	HiddenGroups int `json:"hidden_groups,omitempty"` // further readers that the user may not see
+	// Expiring says that the topic has no group, and does not keep its messages for one.
+	Expiring bool `json:"expiring,omitempty"`
+
+	KeptLog uint64 `json:"kept_log_bytes,omitempty"` // log that retention must keep for the topic's unfinished jobs
+	KeptWhy string `json:"kept_log_why,omitempty"`
 }
 
 func hiddenGroupsText(n int) string { return counted(n, "group") + " that you may not see" }
@@ -118,8 +123,11 @@ func backlogByTopic(rows []client.Backlog) map[string]*topicBacklog {
 		x := &rows[i]
 		t := topics[x.Topic]
 		if t == nil {
-			t = &topicBacklog{Delayed: x.Delayed, HiddenGroups: x.HiddenGroups, Groups: []topicWork{}}
+			t = &topicBacklog{Delayed: x.Delayed, HiddenGroups: x.HiddenGroups, Expiring: x.Expiring, Groups: []topicWork{}}
 			topics[x.Topic] = t
+		}
+		if x.KeptLog > 0 {
+			t.KeptLog, t.KeptWhy = x.KeptLog, x.KeptWhy
 		}
 		if x.Group != "" {
 			t.Groups = append(t.Groups, topicWork{Group: x.Group, Leased: x.Leased, Waiting: x.Waiting, openWork: workOf(x), Pause: pauseOf(x.Paused, x.PauseLeft)})
@@ -136,6 +144,9 @@ const shownGroups = 3
 
 // text summarizes the backlogs of the topic's groups for the GROUPS column.
 func (t *topicBacklog) text() string {
+	if t.Expiring {
+		return "no group reads it; its messages expire"
+	}
 	if len(t.Groups)+t.HiddenGroups == 0 {
 		return "no group reads it"
 	}
@@ -183,11 +194,14 @@ func showTopics(w io.Writer, topics []topicWork) {
 	}
 	fmt.Fprintln(w)
 	t.write(w)
-	for i := range topics {
-		if x := &topics[i]; x.KeptLog > 0 {
-			fmt.Fprintf(w, "\n%d MiB of old log are kept for %s: %s\n", (x.KeptLog+1<<20-1)>>20, x.Topic, x.KeptWhy)
-		}
+	if i := slices.IndexFunc(topics, func(x topicWork) bool { return x.KeptLog > 0 }); i >= 0 {
+		showKeptLog(w, topics[i].KeptLog, topics[i].KeptWhy)
 	}
+}
+
+// showKeptLog says why retention cannot delete a part of the log.
+func showKeptLog(w io.Writer, bytes uint64, why string) {
+	fmt.Fprintf(w, "\n%d MiB of log cannot be deleted: %s\n", (bytes+1<<20-1)>>20, why)
 }
 
 // pauseMs is the remaining time of a group's pause in milliseconds. It is 0 if the group is not paused, and unlimited

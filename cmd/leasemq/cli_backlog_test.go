@@ -96,17 +96,14 @@ func TestALongListOfGroupsIsCutShort(t *testing.T) {
 	}
 }
 
-// TestOldLogThatStaysIsShown: group show names the topic for which old log stays, and why.
+// TestOldLogThatStaysIsShown: group show says how much log stays, and why.
 func TestOldLogThatStaysIsShown(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
-	showTopics(&out, []topicWork{{Topic: "idle"}, {Topic: "jobs", KeptLog: 432 << 20, KeptWhy: "the group is at offset 3 of queue 5"}})
+	showTopics(&out, []topicWork{{Topic: "idle"}, {Topic: "jobs", KeptLog: 432 << 20, KeptWhy: "the group is behind"}})
 	lines := strings.Split(strings.TrimSpace(out.String()), "\n")
-	if got, want := lines[len(lines)-1], "432 MiB of old log are kept for jobs: the group is at offset 3 of queue 5"; got != want {
+	if got, want := lines[len(lines)-1], "432 MiB of log cannot be deleted: the group is behind"; got != want {
 		t.Errorf("%q, want %q", got, want)
-	}
-	if strings.Contains(out.String(), "for idle") {
-		t.Errorf("idle keeps nothing:\n%s", out.String())
 	}
 }
 

@@ -238,7 +238,8 @@ func (a *app) groupDelete() *cobra.Command {
 		Aliases: deleteAliases,
 		Short:   "Delete a group and its positions",
 		Long: `Deletes a group and its positions. The group must have no consumers. If you create it again, it
-receives all stored messages again.
+receives all stored messages again. A topic that loses its last group keeps its messages for the next
+one, unless the deleted group had finished them all.
 
 ` + askHelp,
 		Args: oneName("group"),
@@ -261,7 +262,7 @@ type bindFlags struct {
 func newBindFlags(flags *pflag.FlagSet) *bindFlags {
 	f := new(bindFlags)
 	flags.StringSliceVar(&f.topics, "topic", nil,
-		"bind the group to this topic now, so that its messages are kept before the first pop; can be repeated")
+		"bind the group to this topic now, so that its messages are kept for this group before its first pop; can be repeated")
 	flags.StringSliceVar(&f.tags, "tag", nil, "with --topic: deliver only messages with one of these tags")
 	return f
 }

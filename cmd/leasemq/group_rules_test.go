@@ -65,7 +65,7 @@ func TestRulesInJSON(t *testing.T) {
 	for want, rules := range map[string]client.GroupRules{
 		`{"invisible_ms":30000,"max_invisible_ms":21600000,"max_renewals":3,"max_total_ms":0,"heartbeat_ms":3000,"session_timeout_ms":10000,` +
 			`"back_off":"exponential","back_off_min_ms":1000,"back_off_max_ms":300000,"max_failures":16,"max_expiries":5,"max_session_losses":3,` +
-			`"max_in_flight":10000,"hold_ms":604800000`: client.GroupRules{}.WithDefaults(),
+			`"max_in_flight":10000,"hold_ms":-1`: client.GroupRules{}.WithDefaults(),
 		`{"invisible_ms":1,"max_invisible_ms":2,"max_renewals":-1,"max_total_ms":3,"heartbeat_ms":4,"session_timeout_ms":5,` +
 			`"back_off":"levels","back_off_min_ms":6,"back_off_max_ms":7,"max_failures":8,"max_expiries":9,"max_session_losses":10,` +
 			`"max_in_flight":11,"hold_ms":-1`: {
@@ -202,7 +202,8 @@ func TestGroupHold(t *testing.T) {
 			ms     float64
 			text   string
 		}{
-			{[]string{"create", "g"}, 604_800_000, "168h0m0s"},
+			{[]string{"create", "g"}, -1, "forever"},
+			{[]string{"update", "g", "--hold", "7d"}, 604_800_000, "168h0m0s"},
 			{[]string{"update", "g", "--hold", "forever"}, -1, "forever"},
 			{[]string{"update", "g", "--max-renewals", "5"}, -1, "forever"},
 			{[]string{"update", "g", "--hold", "90m"}, 5_400_000, "1h30m0s"},

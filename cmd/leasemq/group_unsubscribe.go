@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -26,8 +26,8 @@ type unsubscribeLine struct {
 }
 
 func (a *app) groupUnsubscribe() *cobra.Command {
-	var line unsubscribeLine
-	var yes bool
+	var topics []string
+	var dryRun, yes bool
 	c := &cobra.Command{
 		Use: "unsubscribe NAME --topic T --yes", Short: "Stop a group from reading a topic, and drop its backlog there",
 		Args: oneName("group"),
@@ -39,28 +39,43 @@ group skips all later messages, and its consumers of the topic are refused. Its 
 can only be retried with --to. Other groups are not affected. Without --yes, the command only says how
 many jobs it would drop.
 
+If the group's backlog has filled the disk, the broker then deletes the oldest finished messages of
+all topics early, as far as it needs the space for sends.
+
 The topic stays in the group's list, with the reserved tag filter ` + codec.UnsubscribedTag + `, and does not
 count as unread. To subscribe again, run 'leasemq group filter NAME --topic T --all'. The group may then
 also get the messages of the last minute, and 'leasemq group reset' delivers earlier ones.`,
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
-			line.Group = args[0]
-			if err := line.count(ctx, c); err != nil {
-				return err
+			if len(topics) == 0 {
+				return usageError{errors.New("--topic is empty")}
 			}
-			if !line.DryRun {
-				if !yes {
-					return usageError{fmt.Errorf("%s would drop %s; confirm that with --yes", line.Group, line.jobs())}
+			lines, jobs := make([]unsubscribeLine, len(topics)), make([]string, len(topics))
+			for i, topic := range topics {
+				lines[i] = unsubscribeLine{Group: args[0], Topic: topic, DryRun: dryRun}
+				if err := lines[i].count(ctx, c); err != nil {
+					return err
 				}
-				if err := unsubscribe(ctx, c, line.Group, line.Topic); err != nil {
+				jobs[i] = lines[i].jobs()
+			}
+			if !dryRun && !yes {
+				return usageError{fmt.Errorf("%s would drop %s; confirm that with --yes", args[0], strings.Join(jobs, ", "))}
+			}
+			for _, line := range lines {
+				if !dryRun {
+					if err := unsubscribe(ctx, c, line.Group, line.Topic); err != nil {
+						return err
+					}
+				}
+				if err := a.print(line, line.text); err != nil {
 					return err
 				}
 			}
-			return a.print(line, line.text)
+			return nil
 		}),
 	}
 	flags := c.Flags()
-	flags.StringVar(&line.Topic, "topic", "", "topic that the group stops reading")
-	flags.BoolVar(&line.DryRun, "dry-run", false, "print the effect without changing anything")
+	flags.StringSliceVar(&topics, "topic", nil, "topic that the group stops reading; can be repeated")
+	flags.BoolVar(&dryRun, "dry-run", false, "print the effect without changing anything")
 	flags.BoolVarP(&yes, "yes", "y", false, "confirm that the jobs are dropped")
 	c.MarkFlagRequired("topic")
 	return c
@@ -132,19 +147,9 @@ func unsubscribedTopics(ctx context.Context, c *client.Client, backlog []client.
 	return topics, nil
 }
 
-// explainSubscriptions names the topics from which the group has unsubscribed, and those that it may have abandoned.
+// explainSubscriptions names the topics from which the group has unsubscribed.
 func (g *groupShown) explainSubscriptions(w io.Writer) {
 	for _, topic := range g.Unsubscribed {
 		fmt.Fprintf(w, "\n%s\n", unsubscribedNote(g.Name, topic))
-	}
-	// A backlog suggests an abandoned topic only while the group works freely in another one.
-	if len(g.HeldUpBy) > 0 || !slices.ContainsFunc(g.Topics, func(x topicWork) bool { return x.Leased > 0 }) {
-		return
-	}
-	for _, x := range g.Topics {
-		if x.KeptLog > 0 && x.Ready > 0 && x.Leased == 0 {
-			fmt.Fprintf(w, "\nNo job of %s is leased. If the group will never read that topic again, "+
-				"drop its jobs with: leasemq group unsubscribe %s --topic %[1]s\n", x.Topic, g.Name)
-		}
 	}
 }

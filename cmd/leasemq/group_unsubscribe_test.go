@@ -5,6 +5,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/leasemq/leasemq/internal/testing/crashfs"
+	"github.com/leasemq/leasemq/mmaplog"
 )
 
 func TestUnsubscribedGroupKeepsNoBacklogUntilItSubscribesAgain(t *testing.T) {
@@ -118,23 +121,58 @@ func TestApplyWarnsAboutADeclaredTopicThatIsUnsubscribed(t *testing.T) {
 	})
 }
 
-func TestUnsubscribingIsSuggestedOnlyToAGroupThatWorksInAnotherTopic(t *testing.T) {
-	backlog := topicWork{Topic: "old", KeptLog: 1, openWork: openWork{Ready: 1}}
-	for name, test := range map[string]struct {
-		leased    uint64
-		heldUpBy  []string
-		suggested bool
-	}{
-		"working": {leased: 1, suggested: true},
-		"paused":  {leased: 1, heldUpBy: []string{"paused"}},
-		"down":    {heldUpBy: []string{"no_consumers"}},
-		"refused": {},
-	} {
-		g := groupShown{Topics: []topicWork{backlog, {Topic: "new", Leased: test.leased}}, HeldUpBy: test.heldUpBy}
-		var text strings.Builder
-		g.explainSubscriptions(&text)
-		if strings.Contains(text.String(), "group unsubscribe") != test.suggested {
-			t.Errorf("a group that is %s gets the note %q", name, text.String())
+func TestCommandInTheErrorOfASendFreesAFullDisk(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t, "--segment-size", "1MiB", "--watermark", "90")
+		b.stop()
+		disk := crashfs.New[mmaplog.File, mmaplog.Mapping]()
+		disk.SetSpace(16 << 20)
+		b.options.FS = disk
+		b.start()
+		run := func(input, args string) string { return at(t, b, input, strings.Fields(args)...).stdout }
+		for _, args := range []string{
+			"topic create orders", "topic create mails", "group create forgotten --topic orders,mails",
+			"group create billing --topic orders", "group create mailer --topic mails",
+		} {
+			run("", args)
 		}
-	}
+		run(numbers(3), "send --topic mails")
+		send := func() result {
+			time.Sleep(time.Second)
+			jobs := strings.NewReader(strings.Repeat(strings.Repeat("x", 10_000)+"\n", 50))
+			return leasemq(t, jobs, "send", "--topic", "orders", "--compress", "none", "--addr", b.Addr)
+		}
+		refused := send()
+		for ; refused.code == exitOK; refused = send() {
+			run("", "pop --topic orders --group billing --until-empty")
+		}
+		const command = "group unsubscribe forgotten --topic mails,orders --yes"
+		if !strings.Contains(refused.stderr, "leasemq "+command) || !strings.Contains(run("", "topic list"), command) {
+			t.Fatalf("the send's error, or the list of topics, lacks the command: %s", refused.stderr)
+		}
+		run("", command)
+		time.Sleep(10 * time.Second)
+		if r := send(); r.code != exitOK {
+			t.Errorf("after the command, a send fails: %s", r.stderr)
+		}
+		if got := strings.Fields(run("", "pop --topic mails --group mailer --until-empty")); len(got) != 3 {
+			t.Errorf("another group got %q of its 3 jobs", got)
+		}
+	})
+}
+
+func TestOnlyPopGivesANewGroupAHold(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		at(t, b, "", "group", "create", "created")
+		for group, holdMs := range map[string]string{"created": "-1", "popped": "604800000"} {
+			said := at(t, b, "", "pop", "--topic", "jobs", "--group", group).stderr
+			if strings.Contains(said, "--hold forever") != (group == "popped") {
+				t.Errorf("pop with the group %s says %q", group, said)
+			}
+			if shown := at(t, b, "", "group", "show", "-o", "json", group).stdout; !strings.Contains(shown, `"hold_ms":`+holdMs) {
+				t.Errorf("group %s: %s", group, shown)
+			}
+		}
+	})
 }

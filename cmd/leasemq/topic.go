@@ -113,7 +113,10 @@ func (a *app) topicList() *cobra.Command {
   DROPPED   messages that those limits deleted before a group was done with them
   DELAYED   messages whose delivery time has not come
   GROUPS    the ready, leased, retrying, blocked and dead messages of up to three groups; -o json
-            lists all groups. <= marks an upper bound, for a group with a tag filter.`,
+            lists all groups. <= marks an upper bound, for a group with a tag filter.
+
+If unfinished jobs keep the broker from deleting its log, a last line names their group or topic,
+and the command that frees the space.`,
 		Args: noArguments,
 		RunE: a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
 			rows, known, err := a.listTopics(ctx, c, client.BacklogFilter{})
@@ -146,6 +149,9 @@ func (a *app) topicList() *cobra.Command {
 						fmt.Fprintf(w, "\t%d\t%s", r.Delayed, r.text())
 					}
 					fmt.Fprintln(w)
+				}
+				if i := slices.IndexFunc(rows, func(r topicRow) bool { return known && r.KeptLog > 0 }); i >= 0 {
+					showKeptLog(w, rows[i].KeptLog, rows[i].KeptWhy)
 				}
 			})
 		}),
@@ -242,8 +248,8 @@ these limits EVEN IF A GROUP HAS NOT PROCESSED THEM. A leased message stays with
 dead letter stays for as long as its group keeps it. The age of a delayed message counts from its
 due time.
 
-The broker's own --retention and --retention-size also apply, and the stricter limit wins. A value
-of 0 removes a limit.`
+The broker's own --retention and --retention-size can delete finished messages sooner. A value of 0
+removes a limit.`
 
 // topicLimits holds the flags --max-age and --max-size.
 type topicLimits struct {

@@ -50,6 +50,23 @@ groups:
           summary: At the current rate, the disk will have no room for messages within a day.
           command: leasemq group list
           runbook: docs/storage.md#when-the-disk-is-full
+      # These two fire when one backlog keeps more log than the disk has left.
+      - alert: LeasemqGroupFillsDisk
+        expr: leasemq_log_kept_bytes{group!=""} > ignoring (group, topic) group_left leasemq_disk_left_bytes
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The jobs of {{ $labels.group }} in {{ $labels.topic }} fill the disk. Run them, or drop them with the command.
+          command: leasemq group unsubscribe {{ $labels.group }} --topic {{ $labels.topic }}
+          runbook: docs/storage.md#a-forgotten-topic-or-group
+      - alert: LeasemqTopicFillsDisk
+        expr: leasemq_log_kept_bytes{group="",topic!=""} > ignoring (group, topic) group_left leasemq_disk_left_bytes
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: No group reads {{ $labels.topic }}, whose messages fill the disk. Start its worker, or delete them with the command.
+          command: leasemq topic purge {{ $labels.topic }}
+          runbook: docs/storage.md#a-forgotten-topic-or-group
       - alert: LeasemqJobsHeldForMemory
         expr: increase(leasemq_pops_held_for_memory_total[10m]) > 0
         labels: {severity: warning}
@@ -172,14 +189,14 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} messages are in topics that no group reads. Retention will delete them unless a group is bound."
+          summary: "{{ $value }} messages are in topics that no group reads. They take disk space until a group does."
           command: leasemq topic list
           runbook: docs/storage.md#retention
       - alert: LeasemqMessagesDeletedUnread
         expr: increase(leasemq_messages_deleted_unread_total[15m]) > 0
         labels: {severity: critical}
         annotations:
-          summary: Messages were deleted from a topic that no group reads. The broker's log names the topic.
+          summary: A limit has deleted messages from a topic that no group reads. The broker's log names the topic.
           command: leasemq topic list
           runbook: docs/storage.md#retention
       - alert: LeasemqLeasesExpire

@@ -275,6 +275,42 @@ tests:
               command: leasemq group show bad
               runbook: docs/monitoring.md#jobs-fail-or-run-twice
 
+  - name: LeasemqGroupFillsDisk
+    interval: 1m
+    input_series:
+      - {series: 'leasemq_log_kept_bytes{instance="bad",group="old",topic="orders"}', values: 600x20}
+      - {series: 'leasemq_disk_left_bytes{instance="bad"}', values: 400x20}
+      - {series: 'leasemq_log_kept_bytes{instance="ok",group="old",topic="orders"}', values: 300x20}
+      - {series: 'leasemq_disk_left_bytes{instance="ok"}', values: 700x20}
+    alert_rule_test:
+      - {alertname: LeasemqGroupFillsDisk, eval_time: 14m, exp_alerts: []}
+      - alertname: LeasemqGroupFillsDisk
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad, group: old, topic: orders}
+            exp_annotations:
+              summary: The jobs of old in orders fill the disk. Run them, or drop them with the command.
+              command: leasemq group unsubscribe old --topic orders
+              runbook: docs/storage.md#a-forgotten-topic-or-group
+
+  - name: LeasemqTopicFillsDisk
+    interval: 1m
+    input_series:
+      - {series: 'leasemq_log_kept_bytes{instance="bad",topic="typo"}', values: 600x20}
+      - {series: 'leasemq_disk_left_bytes{instance="bad"}', values: 400x20}
+      - {series: 'leasemq_log_kept_bytes{instance="ok",topic="typo"}', values: 300x20}
+      - {series: 'leasemq_disk_left_bytes{instance="ok"}', values: 700x20}
+    alert_rule_test:
+      - {alertname: LeasemqTopicFillsDisk, eval_time: 14m, exp_alerts: []}
+      - alertname: LeasemqTopicFillsDisk
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad, topic: typo}
+            exp_annotations:
+              summary: No group reads typo, whose messages fill the disk. Start its worker, or delete them with the command.
+              command: leasemq topic purge typo
+              runbook: docs/storage.md#a-forgotten-topic-or-group
+
   - name: LeasemqTopicUnread
     interval: 1m
     input_series:
@@ -287,7 +323,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: bad}
             exp_annotations:
-              summary: 100 messages are in topics that no group reads. Retention will delete them unless a group is bound.
+              summary: 100 messages are in topics that no group reads. They take disk space until a group does.
               command: leasemq topic list
               runbook: docs/storage.md#retention
 
@@ -303,7 +339,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: bad}
             exp_annotations:
-              summary: Messages were deleted from a topic that no group reads. The broker's log names the topic.
+              summary: A limit has deleted messages from a topic that no group reads. The broker's log names the topic.
               command: leasemq topic list
               runbook: docs/storage.md#retention
 

@@ -145,3 +145,22 @@ func TestBroadcastingNeedsTheRightToLookAtTheTopicAndAValidKey(t *testing.T) {
 		w.wantResponse(<-response, remoting.NoMessage, "")
 	})
 }
+
+func TestOnlyABroadcastLetsATopicWithoutAGroupExpire(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		w.createTopic(1)
+		wantExpiring := func(want bool) {
+			rows, err := w.admin.Backlog(w.Context(), client.BacklogFilter{Topic: testTopic})
+			if w.check(err); len(rows) != 1 || rows[0].Expiring != want {
+				w.Errorf("the backlog is %+v, want Expiring to be %t", rows, want)
+			}
+		}
+		w.wantSuccess(g.classicClient().askForEnd())
+		wantExpiring(false)
+		g.broadcaster().openAtEnd().wantNothing(time.Second)
+		wantExpiring(true)
+		if limits, err := w.admin.TopicLimits(w.Context()); err != nil || limits[1] != (client.TopicLimits{}) {
+			w.Errorf("the topic has the limits %v (%v)", limits, err)
+		}
+	})
+}

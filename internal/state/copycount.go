@@ -13,6 +13,9 @@ type copyCount struct {
 // CopiesBelowBegin returns the number of a queue's messages that are stored only as copies.
 func (t *Topics) CopiesBelowBegin(queueSlot uint32) uint64 { return t.copyCounts[queueSlot].belowBegin }
 
+// CopiesInQueue returns the number of messages that have a copy and are still in their queue.
+func (t *Topics) CopiesInQueue(queueSlot uint32) int { return len(t.copyCounts[queueSlot].inQueue) }
+
 // countCopy adds a message that has been copied for the first time.
 func (t *Topics) countCopy(key copyKey) {
 	c := t.copyCounts[key.queue]

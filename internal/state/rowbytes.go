@@ -10,7 +10,7 @@ var (
 	countersBytes = codec.RowBytes(&codec.StateRow{}) + codec.RowBytes(&codec.WallClock{}) + codec.RowBytes(&codec.Format{}) +
 		codec.RowBytes(&codec.Backup{})
 	topicRowBytes = codec.RowBytes(&codec.TopicRow{Name: make([]byte, protocol.MaxWireNameBytes)}) +
-		codec.RowBytes(&codec.TopicRulesRow{Rules: make([]codec.Rule, len(protocol.TopicRuleTable)+1)})
+		codec.RowBytes(&codec.TopicRulesRow{Rules: make([]codec.Rule, len(protocol.TopicRuleTable)+rulesOnlyOnDisk)})
 	queueBytes   = codec.RowBytes(&codec.TopicRow{Queues: make([]codec.QueueRange, 1)}) - codec.RowBytes(&codec.TopicRow{})
 	copyRowBytes = codec.RowBytes(&codec.CopyRow{})
 )

@@ -14,7 +14,7 @@ import (
 
 // RulesRecord returns the record that replaces the topic's Rules and KeyQueues.
 func (x *Topic) RulesRecord(rules protocol.TopicRules, keyQueues uint16) *codec.TopicRules {
-	return &codec.TopicRules{Op: codec.OpUpdate, ID: x.ID, Rules: storedRules(rules, keyQueues)}
+	return &codec.TopicRules{Op: codec.OpUpdate, ID: x.ID, Rules: storedRules(rules, keyQueues, x.ReadUpTo)}
 }
 
 // LevelQueues returns the number of queues of each priority, or 0 if the topic has no priorities. The rule is written
@@ -26,33 +26,24 @@ func (x *Topic) LevelQueues() uint16 {
 	return uint16(x.Rules.LevelQueues)
 }
 
-// ruleKeyQueues is the rule number under which Topic.KeyQueues is stored. It exists only on disk, not in the protocol.
-const ruleKeyQueues = 200
+// These rules exist only on disk, not in the protocol.
+const (
+	ruleKeyQueues   = 200 // Topic.KeyQueues
+	ruleReadUpTo    = 201 // Topic.ReadUpTo; since ReadUpToFormat
+	rulesOnlyOnDisk = 2
+)
 
-func storedRules(rules protocol.TopicRules, keyQueues uint16) (list []codec.Rule) {
+func storedRules(rules protocol.TopicRules, keyQueues uint16, readUpTo uint64) (list []codec.Rule) {
 	for _, x := range rules.Values() {
 		list = append(list, codec.Rule{Number: x.Number, InForce: true, Value: x.Value})
 	}
 	if keyQueues > 0 {
 		list = append(list, codec.Rule{Number: ruleKeyQueues, InForce: true, Value: uint64(keyQueues)})
 	}
-	return list
-}
-
-// rulesOf decodes stored rules. An unknown rule is an error, because this version could not enforce it.
-func rulesOf(list []codec.Rule) (rules protocol.TopicRules, keyQueues uint16, err error) {
-	for _, x := range list {
-		if x.Number == ruleKeyQueues {
-			keyQueues = uint16(x.Value)
-			continue
-		}
-		rule := protocol.TopicRuleNumbered(x.Number)
-		if rule == nil {
-			return rules, 0, fmt.Errorf("topic rule %d is not known to this version", x.Number)
-		}
-		rule.Set(&rules, x.Value)
+	if readUpTo > 0 {
+		list = append(list, codec.Rule{Number: ruleReadUpTo, InForce: true, Value: readUpTo})
 	}
-	return rules, keyQueues, nil
+	return list
 }
 
 // applyTopicRules applies a TOPIC_RULES record.
@@ -64,11 +55,7 @@ func (st *State) applyTopicRules(h *codec.Header, r *codec.TopicRules) error {
 	}
 	switch r.Op {
 	case codec.OpUpdate:
-		rules, keyQueues, err := rulesOf(r.Rules)
-		if err != nil {
-			return err
-		}
-		st.Topics.setRules(slot, rules, keyQueues)
+		return st.Topics.setRules(slot, r.Rules)
 	case codec.OpPurge:
 		st.trim(h, slot, r)
 	default:
@@ -102,14 +89,31 @@ func (t *Topics) beginOf(slot uint32, queue uint16) uint64 {
 	return t.queues.At(t.queueOf[slot][queue]).Begin
 }
 
-func (t *Topics) setRules(slot uint32, rules protocol.TopicRules, keyQueues uint16) {
+// setRules replaces the rules of a topic with stored ones. An unknown rule is an error, because this version could not
+// enforce it.
+func (t *Topics) setRules(slot uint32, list []codec.Rule) error {
+	var rules protocol.TopicRules
+	var keyQueues, readUpTo uint64
+	for _, x := range list {
+		switch rule := protocol.TopicRuleNumbered(x.Number); {
+		case rule != nil:
+			rule.Set(&rules, x.Value)
+		case x.Number == ruleKeyQueues:
+			keyQueues = x.Value
+		case x.Number == ruleReadUpTo:
+			readUpTo = x.Value
+		default:
+			return fmt.Errorf("topic rule %d is not known to this version", x.Number)
+		}
+	}
 	x := t.slab.Mut(slot)
-	x.Rules, x.KeyQueues = rules, keyQueues
+	x.Rules, x.KeyQueues, x.ReadUpTo = rules, uint16(keyQueues), readUpTo
 	if !rules.HasLimits() {
 		delete(t.limited, x.ID)
 	} else {
 		t.limited[x.ID] = struct{}{}
 	}
+	return nil
 }
 
 // UniqueUntilStarted reports whether the first delivery of a job frees its unique key, in the topic with that id.
@@ -125,10 +129,10 @@ func (t *Topics) Limited() []uint32 {
 
 // rulesRow returns the snapshot row for the topic's rules and their counters, or nil if all of them are zero.
 func (x *Topic) rulesRow() *codec.TopicRulesRow {
-	if x.Rules == (protocol.TopicRules{}) && x.Removed == 0 && x.Dropped == 0 && x.KeyQueues == 0 {
+	if x.Rules == (protocol.TopicRules{}) && x.Removed == 0 && x.Dropped == 0 && x.KeyQueues == 0 && x.ReadUpTo == 0 {
 		return nil
 	}
-	return &codec.TopicRulesRow{ID: x.ID, Removed: x.Removed, Dropped: x.Dropped, Rules: storedRules(x.Rules, x.KeyQueues)}
+	return &codec.TopicRulesRow{ID: x.ID, Removed: x.Removed, Dropped: x.Dropped, Rules: storedRules(x.Rules, x.KeyQueues, x.ReadUpTo)}
 }
 
 func (t *Topics) loadRules(r *codec.TopicRulesRow) error {
@@ -136,11 +140,9 @@ func (t *Topics) loadRules(r *codec.TopicRulesRow) error {
 	if !ok {
 		return fmt.Errorf("rules for unknown topic %d", r.ID)
 	}
-	rules, keyQueues, err := rulesOf(r.Rules)
-	if err != nil {
+	if err := t.setRules(slot, r.Rules); err != nil {
 		return err
 	}
-	t.setRules(slot, rules, keyQueues)
 	x := t.slab.Mut(slot)
 	x.Removed, x.Dropped = r.Removed, r.Dropped
 	return nil

@@ -26,6 +26,9 @@ type Topic struct {
 	// KeyQueues is the number of queues, counted from the first, that receive messages with an order key or a key. It
 	// is the number of queues before the topic first grew, so that no key moves to another queue. 0 means all.
 	KeyQueues uint16
+	// ReadUpTo is how many messages the topic had received when its last group was deleted with no unfinished job, or
+	// ReadByBroadcast. See State.AwaitsGroup.
+	ReadUpTo uint64
 	// Removed counts the messages that the topic's rules have removed. Dropped counts those that a group had not
 	// finished, once for each such group.
 	Removed, Dropped uint64

@@ -98,6 +98,8 @@ func describeAction(x *actionlog.Entry, code protocol.Opcode, asked any) {
 		switch code {
 		case protocol.OpDeleteGroup:
 			x.Group = r.Name
+		case protocol.OpNoteBroadcast:
+			x.Topic, x.Details = r.Name, "keeps no messages for a first group"
 		case protocol.OpDeleteUser, protocol.OpDeleteSchedule:
 			x.Details = r.Name
 		default:

@@ -75,7 +75,7 @@ func (sb *subscriptions) setFilter(o *request.Request, r *protocol.SetFilterRequ
 	case r.DryRun, !a.Changed:
 		return
 	case o.Refused(sb.Tx.Admit(journal.Need{
-		Bytes: node.SmallRecordBytes, Disk: journal.ForState, What: "a filter",
+		Bytes: node.SmallRecordBytes, Disk: diskClassOf(filter), What: "a filter",
 	})):
 		return
 	}
@@ -83,6 +83,9 @@ func (sb *subscriptions) setFilter(o *request.Request, r *protocol.SetFilterRequ
 	waited := sb.pops.withdraw(withoutRepetitions(sb.waiting.OfSubscription(sub.Slot)))
 	sb.Tx.Append(&codec.Filter{Sub: sub.ID, Filter: filter})
 	sb.bySlot[sub.Slot].gate = sb.Log.Appended()
+	if codec.IsUnsubscribed(filter) {
+		sb.Retention.Dismiss(sub.Group, sb.AnyDiskIsShort())
+	}
 	sb.shares.RevokeSubscription(sub.Slot)
 	sb.pops.answerWithdrawn(waited)
 	sb.markAllActive(sub.Slot)

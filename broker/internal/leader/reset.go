@@ -16,22 +16,24 @@ import (
 // maxResetBytes bounds the log space of a RESET record and the new claims of its queues.
 const maxResetBytes = 2*node.SmallRecordBytes + (codec.NewStartBytes+codec.QueueOwnerBytes)*protocol.MaxQueuesPerTopic
 
-// resetNeed is what a reset requires of the log.
-var resetNeed = journal.Need{Bytes: maxResetBytes, Disk: journal.ForState, What: "a reset"}
+// resetNeed returns what the reset of a subscription requires of the log.
+func (sb *subscriptions) resetNeed(subSlot uint32) journal.Need {
+	return journal.Need{Bytes: maxResetBytes, Disk: diskClassOf(sb.State.Leases.Filter(subSlot)), What: "a reset"}
+}
 
 // resetGroup moves a group's position in a topic, and binds the group if necessary. A worker completes the request,
 // because it may search the log.
 func (ad *admin) resetGroup(o *request.Request, r *protocol.ResetGroupRequest) {
 	b, bound, ok := ad.subs.bindingOf(o, r.Group, r.Topic)
+	sub, _ := ad.State.Leases.Find(b.group, b.topic)
 	switch n := len(r.Queues); {
 	case !ok, n > 0 && !node.HasQueue(o, int(r.Queues[n-1]), len(b.spans)):
 		return
 	case r.DryRun:
 		o.Action = nil
-	case bound && o.Refused(ad.Tx.Admit(resetNeed)), !bound && !ad.subs.mayBind(o, r.Topic):
+	case bound && o.Refused(ad.Tx.Admit(ad.subs.resetNeed(sub.Slot))), !bound && !ad.subs.mayBind(o, r.Topic):
 		return
 	}
-	sub, _ := ad.State.Leases.Find(b.group, b.topic)
 	features := o.Features
 	o.Lookup(&ad.FindWorkers, func() (protocol.Body, error) {
 		var starts []uint64
@@ -112,7 +114,7 @@ func (ad *admin) moveGroup(r *protocol.ResetGroupRequest, subID uint32, starts [
 	if err := ad.keepCancelled(slot, &rec, a.Rows); err != nil || r.DryRun {
 		return a, err
 	}
-	_, err := ad.Tx.Write(resetNeed, func(*journal.Tx) { ad.reset(slot, r.Topic, &rec) })
+	_, err := ad.Tx.Write(ad.subs.resetNeed(slot), func(*journal.Tx) { ad.reset(slot, r.Topic, &rec) })
 	ad.serveWaitingPops()
 	return a, err
 }

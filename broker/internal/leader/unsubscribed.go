@@ -21,6 +21,15 @@ type unsubscribedPass struct {
 	subSlot uint32
 }
 
+// diskClassOf returns when a full disk refuses to change a subscription that has or gets this filter. Unsubscribing frees
+// space, so it is refused last.
+func diskClassOf(filter []uint64) journal.DiskClass {
+	if codec.IsUnsubscribed(filter) {
+		return journal.ForDrops
+	}
+	return journal.ForState
+}
+
 // filterConflict returns the refusal of a request whose tags do not fit the filter of a subscription.
 func (sb *subscriptions) filterConflict(subSlot uint32) error {
 	if sb.IsUnsubscribed(subSlot) {
@@ -58,7 +67,7 @@ func (sb *subscriptions) skipToEnd(subSlot uint32) {
 		}
 	}
 	if len(rec.Queues) > 0 {
-		sb.TryWrite(resetNeed, func(*journal.Tx) { sb.admin.reset(subSlot, sb.State.Topics.Name(topicSlot), &rec) })
+		sb.TryWrite(sb.resetNeed(subSlot), func(*journal.Tx) { sb.admin.reset(subSlot, sb.State.Topics.Name(topicSlot), &rec) })
 		sb.serveWaitingPops()
 	}
 }

@@ -133,9 +133,12 @@ func (p *backlogPage) addTopic(slot, from, group uint32) (next uint32) {
 	subs := leases.SubsOf(id) // by id
 	visible := func(sub uint32) bool { return p.qs.seesGroupOf(p.user, sub) }
 	if !slices.ContainsFunc(subs, visible) && request.MaySee(p.user, protocol.NamesOfTopics, p.qs.State.Topics.Name(slot)) {
-		row := protocol.Backlog{Topic: p.qs.State.Topics.Name(slot), Delayed: p.qs.State.Delayed.OfTopic(id)}
-		for _, q := range p.qs.State.Topics.QueuesOf(slot) {
-			row.Sent += p.qs.State.Topics.Queue(q).Next
+		row := protocol.Backlog{Topic: p.qs.State.Topics.Name(slot), Delayed: p.qs.State.Delayed.OfTopic(id), Sent: p.qs.State.Topics.Sent(slot)}
+		if k := p.qs.leader.Kept(); k != nil && k.ForTopic(id) {
+			row.KeptLog, row.KeptWhy = p.qs.Log.Appended()-k.From, k.Why
+		}
+		if p.features&protocol.FeatureExpiringTopics != 0 && len(subs) == 0 && !p.qs.State.AwaitsGroup(id) {
+			p.answer.Expiring = append(p.answer.Expiring, uint32(len(p.answer.Rows)))
 		}
 		p.answer.Rows = append(p.answer.Rows, row)
 	}

@@ -2,11 +2,11 @@ package query
 
 import (
 	"sort"
+	"strings"
 	"time"
 
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/internal/state/assign"
-	"github.com/leasemq/leasemq/internal/storage/retention"
 )
 
 // backlogHoldSlice is about how many cursors monitoring reads in one hold of the lock, which takes half a millisecond.
@@ -37,7 +37,11 @@ type GroupFigures struct {
 	// Demand is the number of handlers that the group could keep busy now, across all topics. Only EachGroup sets it.
 	Demand uint64
 
-	Unread uint64 // only from AllGroups: messages of topics that no group reads
+	Unread uint64 // only from AllGroups: messages that wait for the first group of their topic
+	// KeptLog, only from AllGroups, is the size in bytes of the log that retention must keep for the backlog of KeptGroup in
+	// KeptTopics, whose names are separated by commas. KeptGroup is empty for a topic without a group.
+	KeptLog               uint64
+	KeptGroup, KeptTopics string
 }
 
 // Groups returns the names of all groups, unsorted. It takes the lock.
@@ -84,6 +88,11 @@ func (qs *Queries) AllGroups() GroupFigures {
 	for from := uint32(1); from != 0; {
 		from = qs.addUnread(from, &sum.Unread)
 	}
+	qs.Lock()
+	defer qs.Unlock()
+	if k := qs.leader.Kept(); k != nil && k.Topics != nil {
+		sum.KeptLog, sum.KeptGroup, sum.KeptTopics = qs.Log.Appended()-k.From, k.Group, strings.Join(k.Topics, ",")
+	}
 	return sum
 }
 
@@ -97,7 +106,7 @@ func (qs *Queries) addUnread(slot uint32, sum *uint64) (next uint32) {
 		if left <= 0 {
 			return slot
 		}
-		if t.Used(slot) && retention.IsUnread(qs.State, slot) {
+		if t.Used(slot) && qs.State.AwaitsGroup(t.At(slot).ID) {
 			for _, q := range t.QueuesOf(slot) {
 				*sum += t.Queue(q).Next - t.Queue(q).Begin
 				left--

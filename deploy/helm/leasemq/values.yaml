@@ -47,7 +47,7 @@ api:
   enabled: false # serves the HTTP API on port 7653; it needs users
 
 persistence:
-  size: 50Gi # retention-size is four fifths of this, unless "settings" has it
+  size: 50Gi # retention-size, which deletes only finished jobs, is four fifths of this, unless "settings" has it
   storageClass: "" # default: the default class
 
 resources:

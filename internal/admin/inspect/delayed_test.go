@@ -119,6 +119,8 @@ func TestLateMessagesThatWentHaveNoFindings(t *testing.T) {
 			r.fill("jobs", 2)
 			if read {
 				r.pop(r.register("g"), "jobs", 1)
+			} else {
+				r.keepNothing("jobs")
 			}
 			r.advance(2 * time.Second)
 			r.e.FireDue()

@@ -17,9 +17,11 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/admin/inspect"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 func TestMain(m *testing.M) {
@@ -350,4 +352,12 @@ func idOf(t testing.TB, s string) codec.MessageID {
 		t.Fatal(err)
 	}
 	return codec.NewMessageID(epoch, position)
+}
+
+// keepNothing lets the messages of a topic expire although it has no group.
+func (r *rig) keepNothing(topic string) {
+	call := clienthook.RoundTrip.(func(context.Context, *client.Client, protocol.Opcode, protocol.Body, protocol.Body) error)
+	if err := call(context.Background(), r.c, protocol.OpNoteBroadcast, &protocol.NameRequest{Name: topic}, nil); err != nil {
+		r.t.Error(err)
+	}
 }

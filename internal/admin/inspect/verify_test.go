@@ -439,6 +439,7 @@ func TestBesideABusyBroker(t *testing.T) {
 		for i := range rounds {
 			topic := fmt.Sprint("t", i%3)
 			r.fill(topic, 2)
+			r.keepNothing(topic)
 			r.cover()
 			r.advance(11 * time.Second)
 			r.e.Clean()

@@ -10,19 +10,19 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// UnreadTopic is a topic that has messages and no group. Retention deletes these messages when they are old enough.
+// UnreadTopic is a topic that has messages and no group. The broker keeps these messages for its first group.
 type UnreadTopic struct {
 	Topic    string `json:"topic"`
 	Messages uint64 `json:"messages"` // stored or delayed
 }
 
 // Unread returns the unread topics, those with the most messages first. backlog must cover all groups. Dead-letter
-// topics are left out: they hold copies, and often have no reader.
+// topics and others that keep nothing for a group are left out.
 func Unread(ctx context.Context, c *client.Client, backlog []client.Backlog) (unread []UnreadTopic, err error) {
 	delayed := map[string]uint64{} // by topic without a group
 	for i := range backlog {
 		x := &backlog[i]
-		if x.Group == "" && x.HiddenGroups == 0 && !strings.HasPrefix(x.Topic, protocol.DeadLetterPrefix) {
+		if x.Group == "" && x.HiddenGroups == 0 && !x.Expiring && !strings.HasPrefix(x.Topic, protocol.DeadLetterPrefix) {
 			delayed[x.Topic] = x.Delayed
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/storage/quorum"
 	"github.com/leasemq/leasemq/mmaplog"
 )
@@ -25,10 +26,21 @@ import (
 func (s *story) fill(kib int) {
 	s.t.Helper()
 	p := s.Producer(client.ProducerOptions{Create: true, Compression: client.CompressNone})
+	s.createFiller()
 	for range kib / 10 {
 		_, err := p.Send(s.ctx, &client.Message{Topic: "filler", Body: make([]byte, 10<<10)})
 		must(s.t, err)
 		time.Sleep(30 * time.Millisecond)
+	}
+}
+
+// createFiller creates the topic filler, with a group that keeps nothing, unless it exists.
+func (s *story) createFiller() {
+	s.t.Helper()
+	if s.CreateTopic(s.ctx, "filler", 8) == nil {
+		must(s.t, s.CreateGroupWith(s.ctx, "filler", client.GroupOptions{}))
+		_, err := s.Subscribe(s.ctx, "filler", "filler", client.SubscribeOptions{Tags: []string{codec.UnsubscribedTag}})
+		must(s.t, err)
 	}
 }
 

@@ -83,6 +83,7 @@ func TestAbsentNodeNeverFillsTheDisk(t *testing.T) {
 		}
 		t.Run(name, func(t *testing.T) {
 			tell(t, small, func(t *testing.T, s *story) {
+				s.createFiller()
 				s.others(s.first)[0].kill()
 				p := s.Producer(client.ProducerOptions{Create: true, Compression: client.CompressNone})
 				for range 300 {

@@ -1,15 +1,20 @@
 package replica
 
 import (
+	"context"
 	"encoding/binary"
 	"encoding/json"
+	"errors"
 	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 const previousFormat = codec.NewestFormat - 1
@@ -164,5 +169,42 @@ func TestANewClusterServesItsFirstRequestInTheNewestFormat(t *testing.T) {
 		if format := c.leader().format(); format != codec.NewestFormat {
 			t.Errorf("the leader serves in format %d", format)
 		}
+	})
+}
+
+func TestJobsWithoutAGroupAreKeptDuringAnUpgrade(t *testing.T) {
+	t.Parallel()
+	prepare := func(c *cluster) {
+		inUpgrade(c)
+		c.options.Retention.Age, c.options.Verify = time.Second, false
+	}
+	tell(t, prepare, func(t *testing.T, s *story) {
+		s.leadWith(s.nodes[0])
+		job := &client.Message{Topic: "unread", Body: []byte("job")}
+		_, err := s.Producer(client.ProducerOptions{Create: true}).Send(s.ctx, job)
+		must(t, err)
+		call := clienthook.RoundTrip.(func(context.Context, *client.Client, protocol.Opcode, protocol.Body, protocol.Body) error)
+		noteBroadcast := func() error {
+			return call(s.ctx, s.Client, protocol.OpNoteBroadcast, &protocol.NameRequest{Name: job.Topic}, nil)
+		}
+		if refusal, ok := errors.AsType[*client.StatusError](noteBroadcast()); !ok || refusal.Status != protocol.Unsupported {
+			t.Errorf("the note of a broadcast gets %v", refusal)
+		}
+		s.fill(600)
+		s.eventually("the job is copied", time.Minute, func() bool {
+			stats, _ := s.Stats(s.ctx)
+			return slices.ContainsFunc(stats, func(x client.Stat) bool { return x.Name == "messages_copied_forward" && x.Value > 0 })
+		})
+		s.wantFormat(previousFormat)
+
+		s.net.pretendOld()
+		s.leadWith(s.nodes[1])
+		topics, err := s.ListTopics(s.ctx)
+		must(t, err)
+		if !slices.ContainsFunc(topics, func(x client.TopicInfo) bool { return x.Name == job.Topic && x.Messages == 1 }) {
+			t.Errorf("the next leader has the topics %+v", topics)
+		}
+		s.eventually("the broadcast is noted", time.Minute, func() bool { return noteBroadcast() == nil })
+		s.wantFormat(codec.NewestFormat)
 	})
 }

@@ -19,7 +19,7 @@ import (
 )
 
 // A broadcasting client keeps its offsets in a file, and neither commits nor retries. It reads the topic's real queues,
-// and its pull is a Peek. The broker stores nothing for it, so nothing remains when it is gone.
+// and its pull is a Peek. The broker stores only that the topic has such a reader (tailTable.noteBroadcast).
 
 const (
 	// The client's offsets have the topic's id above these bits, because its file can outlive the topic. A topic that
@@ -165,6 +165,7 @@ func (p broadcastPull) serve(wait time.Duration) error {
 		if err != nil {
 			return err
 		}
+		c.g.tails.noteBroadcast(ctx, p.upstream, p.key.topic)
 		if p.queue < int(current.info.Queues) && current.queueOffset(p.offset) != current.ends[p.queue] {
 			if answered, err := p.tryAnswering(ctx, current); answered || err != nil {
 				return err

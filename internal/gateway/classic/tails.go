@@ -12,6 +12,8 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/gateway/bridge"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 const (
@@ -23,6 +25,9 @@ const (
 	tailMemory = time.Minute
 	// missingTopicPause is how often the gateway asks why a topic is not in the user's list.
 	missingTopicPause = 5 * time.Second
+	// noteBroadcastEvery is how often the broker is told that a broadcast reads a topic. It may have been unable to record
+	// that, or have been restored since.
+	noteBroadcastEvery = time.Minute
 	// maxTails limits the watched topics of a user.
 	maxTails          = 16384
 	parallelTailReads = 16
@@ -40,7 +45,7 @@ type tailTable struct {
 	byUser map[*bridge.Upstream]map[string]*tail
 }
 
-// tail is the state of a topic at one time. Only usedAt changes, under tailTable.mu.
+// tail is the state of a topic at one time. Only usedAt and notedAt change, under tailTable.mu.
 type tail struct {
 	info    client.TopicInfo // zero if the topic does not exist
 	ends    [readQueues]uint64
@@ -48,6 +53,7 @@ type tail struct {
 	readAt  time.Time // zero if nothing is known yet
 
 	usedAt   time.Time
+	notedAt  time.Time     // see noteBroadcast
 	replaced chan struct{} // closed when a newer tail exists
 }
 
@@ -91,6 +97,24 @@ func (t *tailTable) watch(u *bridge.Upstream, topic string) (*tail, error) {
 	}
 	tails[topic].usedAt = time.Now()
 	return tails[topic], nil
+}
+
+// noteBroadcast tells the broker that a watched topic has a reader, so that it keeps no messages for a first group.
+func (t *tailTable) noteBroadcast(ctx context.Context, u *bridge.Upstream, topic string) {
+	t.mu.Lock()
+	x := t.byUser[u][topic]
+	due := x != nil && x.info.Queues > 0 && time.Since(x.notedAt) > noteBroadcastEvery
+	if due {
+		x.notedAt = time.Now()
+	}
+	t.mu.Unlock()
+	if !due {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	call := clienthook.RoundTrip.(func(context.Context, *client.Client, protocol.Opcode, protocol.Body, protocol.Body) error)
+	_ = call(ctx, u.Connected().Client, protocol.OpNoteBroadcast, &protocol.NameRequest{Name: topic}, nil) // a later pull repeats it
 }
 
 func (t *tailTable) follow(u *bridge.Upstream) {
@@ -195,6 +219,9 @@ func (t *tailTable) replace(u *bridge.Upstream, topic string, next *tail, err er
 	defer t.mu.Unlock()
 	old := t.byUser[u][topic]
 	next.refusal, next.readAt, next.usedAt, next.replaced = err, time.Now(), old.usedAt, make(chan struct{})
+	if next.info.ID == old.info.ID {
+		next.notedAt = old.notedAt
+	}
 	t.byUser[u][topic] = next
 	close(old.replaced)
 }

@@ -70,8 +70,9 @@ func TestSparseSegmentIsCopiedOnlyWhenTheLogHasRoom(t *testing.T) {
 // A new leader cannot know about a purge, but it sees that most of the log is garbage.
 func TestNewLeaderCopiesAFullSegmentOnlyToReachGarbage(t *testing.T) {
 	r := newCoveredRig(t, retention.Policy{Age: age, Bytes: 1 << 40})
+	r.setReadUpTo(0)
 	r.expectOnFullDisk(retention.Stays, 0)
-	if held := r.ret.Held(); !strings.Contains(held, "which no group has read") {
+	if held := r.ret.Held(); !strings.Contains(held, "which no group reads") {
 		t.Errorf("the segment is held by %q", held)
 	}
 	r.sendDeleted(16)
@@ -246,6 +247,7 @@ func TestUnreadTopicDoesNotKeepASparseSegmentOnAFullDisk(t *testing.T) {
 	for _, restarted := range []bool{false, true} {
 		t.Run(fmt.Sprintf("restarted=%t", restarted), func(t *testing.T) {
 			r := newEmptyRig(t, retention.Policy{Age: age, Bytes: 1 << 40}, journaltest.SegmentBytes)
+			r.setReadUpTo(0)
 			r.sent = r.Send(topic, 1, bodyBytes)
 			r.sendDeleted(8)
 			if restarted {
@@ -265,6 +267,7 @@ func TestUnreadTopicDoesNotKeepASparseSegmentOnAFullDisk(t *testing.T) {
 // The delayed message follows a message of a later segment in its queue, so the begin of the queue does not move.
 func TestFullDiskDeletesNoDelayedMessageOfAnUnreadTopic(t *testing.T) {
 	r := newEmptyRig(t, retention.Policy{Age: age, Bytes: 1 << 40}, journaltest.SegmentBytes)
+	r.setReadUpTo(0)
 	r.sendDelayed(1, time.Second)
 	r.sendDeleted(8)
 	r.Send(topic, 1, bodyBytes)

@@ -10,9 +10,10 @@ import (
 
 // An assigned group has only an offset per queue, so KEEP records cannot set its unread messages aside (unread.go).
 // Instead, the queue's begin stays at the group's offset, and all of the queue's messages in the segment from that
-// offset on are copied forward. They stay in the queue, like the messages of a sparse segment (sparse.go).
+// offset on are copied forward. They stay in the queue, like the messages of a sparse segment (sparse.go). The messages
+// of a topic that waits for its first group are kept in the same way, from the queue's begin on.
 
-// inPlace describes the messages of a segment that stay in their queues for assigned groups.
+// inPlace describes the messages of a segment that stay in their queues for assigned or future groups.
 type inPlace struct {
 	runs   []queueRange               // the offsets to copy
 	from   map[state.QueueName]uint64 // the new begin of each of these queues
@@ -42,7 +43,7 @@ func (s *segment) keepInPlace(runs []unreadRun) {
 }
 
 // giveUpInPlace undoes keepInPlace when the hard limit leaves no room for all copies. A queue must not have gaps, so
-// the assigned groups then lose their messages in the segment. It reports whether there was anything to undo.
+// these groups then lose their messages in the segment. It reports whether there was anything to undo.
 func (s *segment) giveUpInPlace() bool {
 	if len(s.inPlace.runs) == 0 {
 		return false

@@ -48,6 +48,8 @@ func (s *segment) findLateRanges(aged bool) error {
 	var runs []queueRange
 	// reached holds, for each range, the offset that every group has reached.
 	var reached []uint64
+	// awaited holds the topics whose late messages keepUnread judges together with the messages before them.
+	awaited := map[uint32]bool{}
 	// Messages that became visible at or after this time have not expired.
 	visibleMs := s.r.Journal.WallMs(s.r.Clock.Mono()) - s.r.Policy.Age.Milliseconds()
 	s.r.Hold(func(tx *journal.Tx) {
@@ -64,6 +66,7 @@ func (s *segment) findLateRanges(aged bool) error {
 				from = max(from, s.begins[i].Begin)
 			}
 			if from < end {
+				awaited[topic] = !s.sparse && !s.force && s.awaitsGroup(tx, topic)
 				runs = append(runs, queueRange{name, from, end, s.sparse || aged && firedMs >= visibleMs})
 				reached = append(reached, s.slowestCursor(tx, &runs[len(runs)-1]))
 			}
@@ -72,6 +75,7 @@ func (s *segment) findLateRanges(aged bool) error {
 	for i, r := range runs {
 		begin := r.end
 		switch {
+		case awaited[r.Topic]:
 		case r.keepAll:
 			begin = r.from
 		case !aged, s.diskLow && reached[i] < r.end:
@@ -97,6 +101,9 @@ func (s *segment) findLateRanges(aged bool) error {
 
 // slowestCursor returns the lowest cursor of the groups that hold data in r's queue, clamped to r.
 func (s *segment) slowestCursor(tx *journal.Tx, r *queueRange) uint64 {
+	if s.awaitsGroup(tx, r.Topic) {
+		return r.from
+	}
 	next := r.end
 	for _, slot := range tx.State.Leases.SubsOf(r.Topic) {
 		if s.r.holdsData(tx, tx.State.Leases.At(slot).Group) {

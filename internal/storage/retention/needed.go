@@ -36,7 +36,7 @@ func (s *segment) worthCopying() (bool, error) {
 	needed := s.r.neededBytes()
 	worth := s.terms.Pays || needed <= s.maxNeededBytes()
 	if !worth && needed < s.terms.MaxNeeded {
-		unread, err := s.r.unreadBytes()
+		unread, err := s.unreadBytes()
 		if err != nil {
 			return false, err
 		}

@@ -3,23 +3,24 @@ package retention
 import (
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/internal/storage/journal"
-	"github.com/leasemq/leasemq/protocol"
 )
 
-// IsUnread reports whether no group is bound to the topic in a slot, so that nothing keeps its messages. It is false
-// for dead-letter topics, which hold only copies and often have no reader.
-func IsUnread(st *state.State, topicSlot uint32) bool {
-	return len(st.Leases.SubsOf(st.Topics.At(topicSlot).ID)) == 0 &&
-		!strings.HasPrefix(st.Topics.Name(topicSlot), protocol.DeadLetterPrefix)
+// awaitsGroup reports whether the messages of a topic must be kept although it has no group. Unlike an expired segment,
+// one that is deleted early must not take the copies in a dead-letter topic with it.
+func (s *segment) awaitsGroup(tx *journal.Tx, topic uint32) bool {
+	if s.early && len(tx.State.Leases.SubsOf(topic)) == 0 {
+		if slot, ok := tx.State.Topics.WithID(topic); ok && tx.State.Topics.HoldsDeadLetters(slot) {
+			return true
+		}
+	}
+	return tx.State.AwaitsGroup(topic)
 }
 
-// DeletedUnread returns how many messages of unread topics (see IsUnread) were deleted since the broker started. Any
-// goroutine may call it.
+// DeletedUnread returns how many messages that waited for the first group of their topic have been deleted by limits
+// since the broker started. Any goroutine may call it.
 func (r *Retention) DeletedUnread() uint64 { return r.deletedUnread.Load() }
 
 // countUnread counts and logs the messages of unread topics that advancing the queues to begins will delete. It must be
@@ -31,7 +32,7 @@ func (r *Retention) countUnread(tx *journal.Tx, begins []codec.QueueBegin, by st
 		if !ok {
 			continue
 		}
-		if x := t.Queue(slot); q.Begin > x.Begin && IsUnread(tx.State, x.Topic) {
+		if x := t.Queue(slot); q.Begin > x.Begin && tx.State.AwaitsGroup(q.Topic) {
 			deleted[t.Name(x.Topic)] += q.Begin - x.Begin
 			r.deletedUnread.Add(q.Begin - x.Begin)
 		}
@@ -42,7 +43,7 @@ func (r *Retention) countUnread(tx *journal.Tx, begins []codec.QueueBegin, by st
 	tx.Later(func() {
 		for _, topic := range slices.Sorted(maps.Keys(deleted)) {
 			r.Logger.Warn("deleted messages of a topic that no group reads", "topic", topic, "messages", deleted[topic],
-				"by", by, "advice", "to keep its messages, run: leasemq group create|update GROUP --topic "+topic)
+				"by", by)
 		}
 	})
 }

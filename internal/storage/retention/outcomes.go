@@ -108,14 +108,22 @@ func (r *Retention) eachPastHistory(first, end uint64, before queueEnds, visit f
 func (s *segment) moveOutcomes() (ok bool, err error) {
 	r := s.r
 	reader := history.Reader{Log: r.log}
-	ok = r.eachResult(s.first, s.end, func(position uint64) bool {
-		ok, err = s.moveResult(&reader, position)
-		return ok
-	}) && r.eachPastHistory(s.first, s.end, s.outcomes.before, func(m *lease.NotedMessage) bool {
+	ok, err = s.moveResults()
+	ok = ok && r.eachPastHistory(s.first, s.end, s.outcomes.before, func(m *lease.NotedMessage) bool {
 		ok, err = s.moveHistory(&reader, m)
 		return ok
 	})
 	s.outcomes.keepSegment = !ok
+	return ok, err
+}
+
+// moveResults copies the segment's results forward. It returns false if the pass must end.
+func (s *segment) moveResults() (ok bool, err error) {
+	reader := history.Reader{Log: s.r.log}
+	ok = s.r.eachResult(s.first, s.end, func(position uint64) bool {
+		ok, err = s.moveResult(&reader, position)
+		return ok
+	})
 	return ok, err
 }
 

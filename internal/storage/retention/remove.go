@@ -122,7 +122,7 @@ func (s *segment) retain(tx *journal.Tx, queues []codec.QueueBegin, start uint64
 	if len(rec.Queues) > 0 || start > 0 {
 		before := tx.State.Leases.Dropped()
 		if !s.write(tx, maxSmallBytes, func(tx *journal.Tx) {
-			s.r.countUnread(tx, rec.Queues, "retention")
+			s.r.countUnread(tx, rec.Queues, "--retention-hard-size")
 			tx.Append(&rec)
 		}) {
 			return false

@@ -8,11 +8,11 @@
 //   - Two snapshots cover its records (journal.Journal.Covered).
 //   - Its messages are older than [Policy.Age], or the log exceeds [Policy.Bytes] or the space on the disk, or purges,
 //     deletions and limits of topics have left few or none of its messages (sparse.go).
-//   - Every group that holds data has received its messages, except for a few that can be set aside (unread.go,
-//     inplace.go).
+//   - Every group that holds data has received its messages, and none waits for the first group of its topic, except for
+//     a few that can be copied forward (unread.go, inplace.go). Otherwise the largest backlog is reported (kept.go).
 //
-// A group holds data while it has a session, and for its rule HoldMs after the last session has ended. The operator is
-// warned before that period ends (groups.go). Above [Policy.HardBytes], the oldest segment is deleted even if a group
+// A group holds data forever, unless its rule HoldMs limits the time without a session. The operator is warned before
+// that period ends (groups.go). Above [Policy.HardBytes], the oldest segment is deleted even if a group
 // needs it, and the dropped messages are counted and logged.
 //
 // # How a segment is deleted
@@ -143,6 +143,7 @@ type Retention struct {
 	vacated         atomic.Bool   // Vacate was called, and the oldest segment has not been examined since
 	vacatedAt       atomic.Uint64 // end of the log at the last call of Vacate or noteRemoval
 	purgedAt        atomic.Uint64 // end of the log at the last call of Vacate
+	dismissedAt     atomic.Uint64 // end of the log when the group that filled the disk was dismissed
 	nextReviewAt    atomic.Uint64 // end of the log at which the oldest segment is reviewed before nextReviewMs
 	removed, copied atomic.Uint64
 	keptUnread      atomic.Uint64 // see KeptUnread
@@ -256,9 +257,13 @@ func (r *Retention) Review(run background.Run, short bool) (Outcome, error) {
 	}
 	if deleted {
 		r.nextReviewMs = 0 // review the next segment at once
+		r.kept.Store(nil)
 		return Removed, nil
 	}
 	s.keepFloor(s.terms.FloorAfter(s.declined || s.kept != nil))
+	if short && (s.kept == nil || s.kept.Topics == nil) {
+		err = s.blameForgotten()
+	}
 	switch {
 	case s.sparse || s.retrySoon: // the next review tries again
 		r.examined = 0
@@ -276,7 +281,7 @@ func (r *Retention) Review(run background.Run, short bool) (Outcome, error) {
 	r.held = s.held
 	r.kept.Store(s.kept)
 	if s.uncovered {
-		return Uncovered, nil
+		return Uncovered, err
 	}
-	return Stays, nil
+	return Stays, err
 }

@@ -68,13 +68,14 @@ func (d rigFS) OpenFile(name string, flag int, perm os.FileMode) (mmaplog.File, 
 	return d.FS.OpenFile(name, flag, perm)
 }
 
-// newEmptyRig returns a rig whose topic has no messages.
+// newEmptyRig returns a rig whose topic has no messages, and keeps none for a first group.
 func newEmptyRig(t *testing.T, policy retention.Policy, segmentBytes int64) *rig {
 	r := &rig{Store: journaltest.New(t), t: t, bodyBytes: bodyBytes}
 	r.Options.Log.FS = rigFS{mmaplog.OS, &r.diskFull}
 	r.Options.Log.SegmentBytes, r.Options.Log.RingBytes = segmentBytes, int(segmentBytes)
 	r.Restart()
 	r.CreateTopic(topic, "jobs")
+	r.setReadUpTo(state.ReadByBroadcast)
 	r.ret = retention.New(retention.Options{
 		Policy: policy, MostKept: 1000, Context: t.Context(), Journal: r.Journal, Clock: &r.Clock, Index: r.Index,
 		Mender: r.Mender, Delayed: r.Delayed, Logger: r.Logger, Hold: r.Hold,
@@ -82,6 +83,10 @@ func newEmptyRig(t *testing.T, policy retention.Policy, segmentBytes int64) *rig
 		Retained: func(_ []codec.QueueBegin, lost uint64) { r.dropped += lost },
 	})
 	return r
+}
+
+func (r *rig) setReadUpTo(n uint64) {
+	r.Write(func(tx *journal.Tx) { tx.Append(tx.State.Topics.At(tx.State.Topics.SlotOf(topic)).ReadUpToRecord(n)) })
 }
 
 func newRig(t *testing.T, policy retention.Policy) *rig {
@@ -188,7 +193,7 @@ func TestSegmentIsDeletedWhenItIsOlderThanThePolicy(t *testing.T) {
 	r := newCoveredRig(t, retention.Policy{Age: age})
 	r.expect(age, retention.Stays)
 	r.expect(review, retention.Removed)
-	if removed, copied := r.ret.Counts(); removed != 1 || copied != 0 || r.ret.DeletedUnread() != r.old {
+	if removed, copied := r.ret.Counts(); removed != 1 || copied != 0 || r.ret.DeletedUnread() != 0 {
 		t.Errorf("%d segments removed, %d messages copied, %d deleted unread", removed, copied, r.ret.DeletedUnread())
 	}
 	if got, err := r.ret.Review(background.ByHand(), false); got != retention.Stays || err != nil {
@@ -270,7 +275,16 @@ func TestGroupThatSubscribesDuringTheReviewKeepsTheSegment(t *testing.T) {
 	r := newCoveredRig(t, retention.Policy{Age: age})
 	r.ret.BeforeRemove = func() { r.subscribe(0, protocol.GroupRules{}) }
 	r.expect(2*age, retention.Stays)
+	r.expect(time.Second, retention.Stays)
 	r.expectHeldBy("group billing")
+}
+
+func TestTopicThatLosesItsLastReaderDuringTheReviewKeepsTheSegment(t *testing.T) {
+	r := newCoveredRig(t, retention.Policy{Age: age})
+	r.ret.BeforeRemove = func() { r.setReadUpTo(0) }
+	r.expect(2*age, retention.Stays)
+	r.expect(time.Second, retention.Stays)
+	r.expectHeldBy("topic jobs")
 }
 
 func TestFewLeasedAndUnreadMessagesAreCopied(t *testing.T) {

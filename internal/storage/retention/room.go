@@ -119,12 +119,12 @@ func (s *segment) measureMessages(extraBytes int64) (bytes int64, ok bool, err e
 		for _, q := range queues {
 			if slot, ok := tx.State.Topics.QueueSlot(q.Topic, q.Queue); ok {
 				name := state.QueueName{Topic: q.Topic, Queue: q.Queue}
-				removed = append(removed, queueRange{name, tx.State.Topics.Queue(slot).Begin, q.Begin, s.awaitsFirstGroup(tx, q.Topic)})
+				removed = append(removed, queueRange{name, tx.State.Topics.Queue(slot).Begin, q.Begin, s.awaitsGroup(tx, q.Topic)})
 			}
 		}
 		if last {
 			tx.State.Topics.CopiesBelow(s.end, func(m state.CopiedMessage) bool {
-				if s.isCopyNeeded(tx, m) || isVisible(tx, m.MessageName) && s.awaitsFirstGroup(tx, m.Topic) {
+				if s.isCopyNeeded(tx, m) || isVisible(tx, m.MessageName) && s.awaitsGroup(tx, m.Topic) {
 					bytes += int64(codec.Padded(int(m.Entry.Size)))
 				}
 				return true

@@ -3,9 +3,7 @@ package retention
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"math"
-	"slices"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
@@ -44,7 +42,7 @@ type segment struct {
 	lateEnds    map[state.QueueName]uint64 // end of each queue's late messages, at findLateRanges
 	checkedSubs map[uint32]bool            // subscriptions whose needs in lateRanges were checked
 	moves       uint64                     // lease.Table.Moves at findLateRanges
-	inPlace     inPlace                    // messages that stay in their queues for assigned groups
+	inPlace     inPlace                    // messages that stay in their queues (see inplace.go)
 	outcomes    outcomes                   // its results and histories of finished jobs (see outcomes.go)
 	held        string                     // what prevents the deletion, for the log
 	kept        *KeptLog                   // set if groups prevent the deletion
@@ -141,6 +139,10 @@ func (s *segment) retire() (deleted bool, err error) {
 			if ok, err := s.moveOutcomes(); !ok {
 				return false, err
 			}
+		} else if s.early && r.Policy.Bytes <= 0 { // after Dismiss, no limit allows to delete the results of other groups
+			if ok, err := s.moveResults(); !ok {
+				return false, err
+			}
 		}
 		if r.BeforeRemove != nil {
 			r.BeforeRemove()
@@ -224,7 +226,7 @@ func (s *segment) expiryReason() (why string) {
 	if s.isAged() {
 		return reasonAge
 	}
-	if s.early = s.diskLow && p.Bytes > 0 && !s.notEarly; s.early {
+	if s.early = s.diskLow && (p.Bytes > 0 || s.end <= s.r.dismissedAt.Load()) && !s.notEarly; s.early {
 		return "the disk is nearly full"
 	}
 	return ""
@@ -352,56 +354,36 @@ func (s *segment) write(tx *journal.Tx, bytes int, do func(*journal.Tx)) bool {
 	return err == nil
 }
 
-// isRead reports whether every group that holds data has moved its cursors past the segment's messages. If not, it sets
-// s.held. It is always true above the hard limit.
+// isRead reports whether every group that holds data has moved its cursors past the segment's messages, and none
+// of them waits for the first group of its topic. It is always true above the hard limit.
 func (s *segment) isRead() bool {
-	return s.force || s.inBatches(func(tx *journal.Tx, queues []codec.QueueBegin, last bool) bool {
+	return s.force || s.inBatches(func(tx *journal.Tx, queues []codec.QueueBegin, _ bool) bool {
 		for i := range queues {
 			if !s.queueIsRead(tx, &queues[i]) {
 				return false
 			}
 		}
-		return !last || !slices.ContainsFunc(s.lateRanges, func(r queueRange) bool { return s.awaitsFirstGroup(tx, r.Topic) })
+		return true
 	})
 }
 
-// awaitsFirstGroup reports whether the messages of a topic prevent an early deletion, because its consumers may not have
-// started yet. If so, it sets s.held.
-func (s *segment) awaitsFirstGroup(tx *journal.Tx, topic uint32) bool {
-	if !s.early || len(tx.State.Leases.SubsOf(topic)) > 0 {
-		return false
-	}
-	slot, ok := tx.State.Topics.WithID(topic)
-	if ok {
-		s.held = fmt.Sprintf("topic %s, which no group has read", tx.State.Topics.Name(slot))
-		s.declined = true
-	}
-	return ok
-}
-
 func (s *segment) queueIsRead(tx *journal.Tx, q *codec.QueueBegin) bool {
-	if _, ok := tx.State.Topics.QueueSlot(q.Topic, q.Queue); !ok {
+	queueSlot, ok := tx.State.Topics.QueueSlot(q.Topic, q.Queue)
+	if !ok {
 		return true
 	}
-	if s.awaitsFirstGroup(tx, q.Topic) {
+	// keepUnread has dealt with all readers, so one that is behind here has changed during the pass.
+	if tx.State.Topics.Queue(queueSlot).Begin < q.Begin && s.awaitsGroup(tx, q.Topic) {
+		s.retrySoon = true
 		return false
 	}
 	for _, slot := range tx.State.Leases.SubsOf(q.Topic) {
 		if tx.State.Leases.Position(slot, q.Queue).Next < q.Begin && s.r.holdsData(tx, tx.State.Leases.At(slot).Group) {
-			s.heldBy(tx, slot, q.Queue)
+			s.retrySoon = true
 			return false
 		}
 	}
 	return true
-}
-
-// heldBy records that the segment stays because a subscription is behind in a queue.
-func (s *segment) heldBy(tx *journal.Tx, slot uint32, queue uint16) {
-	sub, next := tx.State.Leases.At(slot), tx.State.Leases.Position(slot, queue).Next
-	s.held = fmt.Sprintf("group %s, which is at offset %d of queue %d of topic %s",
-		tx.State.Sessions.GroupName(sub.Group), next, queue, tx.State.Topics.Name(tx.State.Topics.SlotOf(sub.Topic)))
-	why := fmt.Sprintf("the group is at offset %d of queue %d", next, queue)
-	s.kept = &KeptLog{From: s.first, Why: why, group: sub.Group, topic: sub.Topic}
 }
 
 // gather fills s.live with up to about maxCopies messages that must be copied and have no copy in a later segment. If
@@ -507,8 +489,11 @@ func (s *segment) hasNeededCopy(tx *journal.Tx, start uint64) (missed bool) {
 }
 
 // isWanted reports whether any group needs m: it outlasts the hold of its group, or a group that holds data has not
-// finished it or has yet to receive it.
+// finished it or has yet to receive it. The first group of a topic will need all messages in its queues.
 func (r *Retention) isWanted(tx *journal.Tx, m state.MessageName, tagHash uint64) bool {
+	if tx.State.AwaitsGroup(m.Topic) {
+		return isVisible(tx, m)
+	}
 	table := tx.State.Leases
 	for _, slot := range table.SubsOf(m.Topic) {
 		if table.OutlastsHold(slot, m.Queue, m.Offset) {

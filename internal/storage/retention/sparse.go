@@ -36,7 +36,7 @@ type visibleSize struct {
 func (s *segment) retireIfSparse() (second *segment, deleted bool, err error) {
 	second = s.r.oldest(s.run)
 	second.examine, second.diskLow, second.notEarly = s.examine, s.diskLow, true
-	if second.terms = s.terms; s.kept != nil { // a backlog frees its segments soonest if it stays in order
+	if second.terms = s.terms; s.kept != nil && !s.kept.awaitsGroup() { // a backlog frees its segments soonest if it stays in order
 		second.terms.MaxNeeded = 0
 	}
 	if deleted, err = second.retire(); !second.unwanted {

@@ -14,7 +14,8 @@ import (
 
 // This file handles the segment's unread messages, which a group has not received yet. If they are few, the segment
 // does not stay for them. KEEP records move the group's cursors past them and make each one ready, as if it had been
-// released unseen. They then count as unfinished messages, and are copied forward like the others (copy.go).
+// released unseen. They then count as unfinished messages, and are copied forward like the others (copy.go). The
+// unread messages of an assigned group, and of a topic that waits for its first group, stay in place (inplace.go).
 //
 // They are few if they fill at most 1/CopyShare of the segment, or if all needed and unread messages make up at most a
 // quarter of the log. A group that merely lags therefore causes no copying. Options.MostKept also limits their number,
@@ -26,10 +27,12 @@ const keepBatch = 1024
 // unreadRun is the offsets [from, end) of a queue that a subscription has not received yet.
 type unreadRun struct {
 	state.QueueName
-	sub       uint32 // id of the subscription
-	from, end uint64
-	filter    []uint64 // its tag hashes; empty for an assigned group, for which every message is copied
-	assigned  bool     // the group stores only offsets (see inplace.go)
+	sub        uint32 // id of the subscription; 0 if the topic waits for its first group
+	group      uint32 // id of its group, or 0
+	hasSession bool   // the group has a consumer
+	from, end  uint64
+	filter     []uint64 // its tag hashes; empty if inPlace is set, because every message is then copied
+	inPlace    bool     // the messages must stay in their queue (see inplace.go)
 }
 
 // accepts reports whether the subscription's filter accepts a message. It accepts a lost message, whose tag is unknown.
@@ -55,14 +58,14 @@ func (s *segment) keepUnread() (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	shared := slices.DeleteFunc(slices.Clone(runs), func(u unreadRun) bool { return u.assigned })
-	assigned := slices.DeleteFunc(runs, func(u unreadRun) bool { return !u.assigned })
+	shared := slices.DeleteFunc(slices.Clone(runs), func(u unreadRun) bool { return u.inPlace })
+	inPlace := slices.DeleteFunc(runs, func(u unreadRun) bool { return !u.inPlace })
 	if !few && !s.force {
-		return false, s.blameLargest(append(shared, assigned...))
+		return false, s.blameLargest(append(shared, inPlace...))
 	}
 	// The segment is deleted anyway, so try to save at least the messages of the shared groups.
-	if !few && len(assigned) > 0 && len(shared) > 0 {
-		assigned, s.r.unread = nil, unreadSize{}
+	if !few && len(inPlace) > 0 && len(shared) > 0 {
+		inPlace, s.r.unread = nil, unreadSize{}
 		few, err = s.isFew(shared)
 	}
 	if !few {
@@ -73,62 +76,37 @@ func (s *segment) keepUnread() (bool, error) {
 			return false, err
 		}
 	}
-	s.keepInPlace(assigned)
+	s.keepInPlace(inPlace)
 	return true, nil
-}
-
-// blameLargest records that the segment stays for the subscription that has the most unread bytes in it. Other groups
-// may be behind too, but their few messages alone would not keep it. The bytes are estimated from the start of each
-// run.
-func (s *segment) blameLargest(runs []unreadRun) error {
-	bytesOf := map[uint32]float64{} // by subscription id
-	largest := runs[0]
-	for _, u := range runs {
-		sample := u
-		sample.end = min(u.end, u.from+consumequeue.BlockEntries)
-		_, bytes, err := s.r.sizeOf([]unreadRun{sample}, consumequeue.BlockEntries)
-		if err != nil {
-			return err
-		}
-		bytesOf[u.sub] += float64(bytes) * float64(u.end-u.from) / float64(sample.end-sample.from)
-		if bytesOf[u.sub] > bytesOf[largest.sub] {
-			largest = u
-		}
-	}
-	s.r.Hold(func(tx *journal.Tx) {
-		slot, ok := tx.State.Leases.SlotOf(largest.sub)
-		if !ok { // the group or the topic was deleted
-			s.retrySoon = true
-			return
-		}
-		s.heldBy(tx, slot, largest.Queue)
-		s.kept.Why += ", and its backlog is too much to be copied"
-	})
-	return nil
 }
 
 // unreadRuns returns the segment's unread ranges of all groups that hold data. ok is false if the pass must end.
 func (s *segment) unreadRuns() (runs []unreadRun, ok bool) {
 	ok = s.inBatches(func(tx *journal.Tx, queues []codec.QueueBegin, _ bool) bool {
 		for _, q := range queues {
-			runs = s.r.appendUnread(tx, runs, state.QueueName{Topic: q.Topic, Queue: q.Queue}, q.Begin)
+			runs = s.appendUnread(tx, runs, state.QueueName{Topic: q.Topic, Queue: q.Queue}, q.Begin)
 		}
 		return true
 	})
 	return runs, ok
 }
 
-// appendUnread appends to runs the unread range below end of each group that holds data in the queue q.
-func (r *Retention) appendUnread(tx *journal.Tx, runs []unreadRun, q state.QueueName, end uint64) []unreadRun {
-	if _, ok := tx.State.Topics.QueueSlot(q.Topic, q.Queue); !ok {
+// appendUnread appends to runs the unread range below end of each group that holds data in the queue q, or that of the
+// topic's first group.
+func (s *segment) appendUnread(tx *journal.Tx, runs []unreadRun, q state.QueueName, end uint64) []unreadRun {
+	queueSlot, ok := tx.State.Topics.QueueSlot(q.Topic, q.Queue)
+	if !ok {
 		return runs
+	}
+	if begin := tx.State.Topics.Queue(queueSlot).Begin; begin < end && s.awaitsGroup(tx, q.Topic) {
+		return append(runs, unreadRun{QueueName: q, from: begin, end: end, inPlace: true})
 	}
 	for _, slot := range tx.State.Leases.SubsOf(q.Topic) {
 		sub := tx.State.Leases.At(slot)
-		if next := tx.State.Leases.Position(slot, q.Queue).Next; next < end && r.holdsData(tx, sub.Group) {
+		if next := tx.State.Leases.Position(slot, q.Queue).Next; next < end && s.r.holdsData(tx, sub.Group) {
 			g, _ := tx.State.Sessions.GroupByID(sub.Group)
-			u := unreadRun{QueueName: q, sub: sub.ID, from: next, end: end, assigned: g.Rules.Assigned}
-			if !u.assigned {
+			u := unreadRun{QueueName: q, sub: sub.ID, group: sub.Group, hasSession: g.Live > 0, from: next, end: end, inPlace: g.Rules.Assigned}
+			if !u.inPlace {
 				u.filter = slices.Clone(tx.State.Leases.Filter(slot))
 			}
 			runs = append(runs, u)
@@ -169,7 +147,14 @@ func (s *segment) isFew(runs []unreadRun) (bool, error) {
 	}
 	*x = unreadSize{first: s.first, span: span, at: r.log.Appended()}
 	var copies int
-	r.Hold(func(tx *journal.Tx) { copies = tx.State.Topics.Copies() })
+	r.Hold(func(tx *journal.Tx) {
+		copies = tx.State.Topics.Copies()
+		for _, u := range runs { // sizeOf counts the messages that earlier passes have kept in place
+			if slot, ok := tx.State.Topics.QueueSlot(u.Topic, u.Queue); ok && u.sub == 0 {
+				copies -= min(tx.State.Topics.CopiesInQueue(slot), int(u.end-u.from))
+			}
+		}
+	})
 	var bytes int64
 	err := forEachQueue(runs, func(ofQueue []unreadRun) error {
 		n, b, err := r.sizeOf(ofQueue, r.MostKept-copies)
@@ -182,7 +167,7 @@ func (s *segment) isFew(runs []unreadRun) (bool, error) {
 	if x.few = s.terms.Pays || bytes <= int64(size)/CopyShare; x.few {
 		return true, nil
 	}
-	total, err := r.unreadBytes()
+	total, err := s.unreadBytes()
 	if err != nil {
 		return false, err
 	}
@@ -257,24 +242,34 @@ func (r *Retention) eachQueue(visit func(*journal.Tx, queueRange)) {
 	}
 }
 
-// unreadBytes estimates the total size of the messages in the whole log that a group that holds data has not received.
-func (r *Retention) unreadBytes() (bytes int64, err error) {
-	var runs []unreadRun
-	r.eachQueue(func(tx *journal.Tx, q queueRange) { runs = r.appendUnread(tx, runs, q.QueueName, q.end) })
-	err = forEachQueue(runs, func(ofQueue []unreadRun) error {
-		slowest := slices.MinFunc(ofQueue, func(a, b unreadRun) int { return cmp.Compare(a.from, b.from) })
-		sum, err := estimateBytes(slowest.from, slowest.end, func(from, end uint64) (int64, error) {
-			part := slices.Clone(ofQueue)
-			for i := range part {
-				part[i].from, part[i].end = max(part[i].from, from), end
-			}
-			_, bytes, err := r.sizeOf(part, keepBatch)
-			return bytes, err
-		})
+// allUnreadRuns is unreadRuns for the whole log.
+func (s *segment) allUnreadRuns() (runs []unreadRun) {
+	s.r.eachQueue(func(tx *journal.Tx, q queueRange) { runs = s.appendUnread(tx, runs, q.QueueName, q.end) })
+	return runs
+}
+
+// unreadBytes estimates the total size of the unread messages in the whole log.
+func (s *segment) unreadBytes() (bytes int64, err error) {
+	err = forEachQueue(s.allUnreadRuns(), func(ofQueue []unreadRun) error {
+		sum, err := s.r.estimateRuns(ofQueue)
 		bytes += sum
 		return err
 	})
 	return bytes, err
+}
+
+// estimateRuns estimates the size of the messages that at least one of runs needs. The runs must belong to one queue, and
+// have the same end.
+func (r *Retention) estimateRuns(runs []unreadRun) (int64, error) {
+	slowest := slices.MinFunc(runs, func(a, b unreadRun) int { return cmp.Compare(a.from, b.from) })
+	return estimateBytes(slowest.from, slowest.end, func(from, end uint64) (int64, error) {
+		part := slices.Clone(runs)
+		for i := range part {
+			part[i].from, part[i].end = max(part[i].from, from), end
+		}
+		_, bytes, err := r.sizeOf(part, keepBatch)
+		return bytes, err
+	})
 }
 
 // keepRun appends the KEEP records for one run. It returns false if the pass must end.

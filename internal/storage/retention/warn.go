@@ -25,10 +25,10 @@ func (r *Retention) warnHeld(position uint64, held string) {
 	r.Logger.Warn("old log is kept because it is needed", "position", position, "by", held)
 }
 
-// causeOf returns the constant part of a reason for keeping a segment: the group's name, or the text without its
-// digits.
+// causeOf returns the constant part of a reason for keeping a segment: the name of the group or topic, or the
+// text without its digits.
 func causeOf(held string) string {
-	if group, _, ok := strings.Cut(held, ", which is at offset "); ok {
+	if group, _, ok := strings.Cut(held, ", which "); ok && (strings.HasPrefix(held, "group ") || strings.HasPrefix(held, "topic ")) {
 		return group
 	}
 	return strings.Map(func(c rune) rune {

@@ -163,10 +163,20 @@ func groups(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 			r.Topic = strings.Join(names[:maxShownTopics], " ") + " ..."
 		}
 	}
+	var kept *keptLog
+	if i := slices.IndexFunc(backlog, func(x client.Backlog) bool { return x.KeptLog > 0 }); i >= 0 {
+		kept = &keptLog{count(backlog[i].KeptLog), backlog[i].KeptWhy}
+	}
 	return map[string]any{
 		"list": chosen, "figures": metrics, "oldest": oldest, "charts": charts, "findings": findingsOf(rows), "task_findings": troubled,
-		"unread": unread[:min(len(unread), maxShownTopics)], "unread_found": len(unread),
+		"unread": unread[:min(len(unread), maxShownTopics)], "unread_found": len(unread), "kept": kept,
 	}, nil
+}
+
+// keptLog is the finding about log that retention must keep for unfinished jobs.
+type keptLog struct {
+	Bytes count  `json:"bytes"`
+	Why   string `json:"why"`
 }
 
 // chooseGroups returns the rows that the page asks for. Unless it asks for an order, failing groups come first.

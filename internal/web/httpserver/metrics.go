@@ -33,7 +33,9 @@ var (
 	messagesForKeys = desc("leasemq_messages_waiting_for_keys",
 		"Blocked messages in all groups, which wait for their order key.")
 	messagesUnread = desc("leasemq_messages_unread",
-		"Messages in topics that no group is bound to, excluding dead-letter topics.")
+		"Messages that wait for the first group of their topic.")
+	logKept = desc("leasemq_log_kept_bytes",
+		"Log that retention must keep for the largest backlog, if any. The group is empty for a topic without a group.", "group", "topic")
 	messagesOldest = desc("leasemq_messages_ready_oldest_seconds",
 		"Age of the oldest ready message, measured from when it was sent or due.")
 	leaseOldest = desc("leasemq_lease_oldest_seconds",
@@ -81,6 +83,7 @@ func collectGroups(ch chan<- prometheus.Metric, b Broker) {
 	ch <- gauge(messagesBackingOff, float64(all.BackingOff))
 	ch <- gauge(messagesForKeys, float64(all.ForKeys))
 	ch <- gauge(messagesUnread, float64(all.Unread))
+	ch <- gauge(logKept, float64(all.KeptLog), all.KeptGroup, all.KeptTopics)
 	ch <- gauge(messagesOldest, all.Oldest.Seconds())
 	oldest := time.Duration(0)
 	for _, age := range b.OldestLeases() {

@@ -39,7 +39,7 @@ var statMetrics = []statMetric{
 	{stat: "messages_dropped", metric: "leasemq_messages_dropped_total",
 		help: "Unfinished messages deleted by retention or by the limits of their topic."},
 	{stat: "messages_deleted_unread", metric: "leasemq_messages_deleted_unread_total",
-		help: "Messages that retention or a topic's limits deleted while no group was bound to their topic."},
+		help: "Messages that --retention-hard-size or a topic's limits deleted while they waited for the first group of their topic."},
 	{stat: "messages_unreadable", metric: "leasemq_messages_unreadable_total",
 		help: "Messages that pops skipped because their stored data is damaged."},
 	{stat: "reads_postponed", metric: "leasemq_reads_postponed_total",

@@ -27,6 +27,7 @@ export async function overview(query) {
     full ? figure("disk left", "full", undefined, "bad") : figure("disk left", bytes(f.disk_left)));
   const said = findingList(
     full && finding("bad", "Disk full", "The disk is full: messages are refused until there is room."),
+    answer.kept && finding(full ? "bad" : "warn", "Log kept", `${bytes(answer.kept.bytes)} cannot be deleted: ${answer.kept.why}`),
     taskFindings(answer.task_findings), groupFindings(findings),
     f.standbys && f.standbys_current !== f.standbys && finding("warn", "Standby behind",
       `A standby is ${span(f.standby_lag_ms / 1000)} and ${bytes(f.standby_lag_bytes)} behind. Check its log and its link.`),
@@ -90,7 +91,7 @@ function unreadFinding(topics, found) {
   return finding("warn", "Unread topics",
     topics.map((t) => el("a", { href: address("topics", { topic: t.topic }) }, `${t.topic} (${number(t.messages)})`)),
     found > topics.length ? el("a", { href: address("topics", { q: "unread:yes" }) }, `all ${number(found)} topics`) : "",
-    el("span", { class: "dim" }, "Retention will delete these messages unless a group is bound."));
+    el("span", { class: "dim" }, "The broker keeps these messages until a group reads them. If none will, purge or limit the topic."));
 }
 
 // standbyFigure shows the lag of the standby that is furthest behind.

@@ -1,0 +1,73 @@
+package leader
+
+import (
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/internal/state"
+	"github.com/leasemq/leasemq/internal/storage/journal"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// A topic without a group keeps its messages for the first one. This file records the exceptions (see
+// state.State.AwaitsGroup).
+
+// noteBroadcast records that broadcasting consumers read a topic.
+func (ad *admin) noteBroadcast(o *request.Request, r *protocol.NameRequest) {
+	action := o.Action
+	o.Action = nil // gateways repeat the request, so only a change is logged
+	slot, ok := ad.Topic(o, r.Name)
+	switch {
+	case !ok, ad.State.Topics.At(slot).ReadUpTo == state.ReadByBroadcast:
+	case ad.Journal.Format() < state.ReadUpToFormat:
+		o.Refuse(protocol.Unsupported, 0, "the cluster cannot record a broadcast until all of its nodes are upgraded")
+	case !o.Refused(ad.Tx.Admit(journal.Need{Bytes: node.SmallRecordBytes, Disk: journal.ForDrops, What: "new state"})):
+		o.Action = action
+		ad.Tx.Append(ad.State.Topics.At(slot).ReadUpToRecord(state.ReadByBroadcast))
+	}
+}
+
+// noteFinishedTopics lets the messages of a topic expire if its only group, which has the given subscriptions and is about
+// to be deleted, has finished them all. If the log has no room for that note, the messages are kept.
+func (ad *admin) noteFinishedTopics(subs []uint32) {
+	if ad.Journal.Format() < state.ReadUpToFormat {
+		return
+	}
+	t := ad.State.Topics
+	for _, sub := range subs {
+		topic := ad.State.Leases.At(sub).Topic
+		slot := t.SlotOf(topic)
+		if len(ad.State.Leases.SubsOf(topic)) == 1 && t.At(slot).ReadUpTo < t.Sent(slot) && ad.hasFinished(sub, slot) {
+			need := journal.Need{Bytes: node.SmallRecordBytes, Disk: journal.ForDrops, What: "new state", Extra: true}
+			ad.TryWrite(need, func(tx *journal.Tx) { tx.Append(t.At(slot).ReadUpToRecord(t.Sent(slot))) })
+		}
+	}
+}
+
+// hasFinished reports whether a subscription has no unfinished job in its topic, apart from dead letters.
+func (ad *admin) hasFinished(subSlot, topicSlot uint32) bool {
+	if ad.IsUnsubscribed(subSlot) {
+		return true
+	}
+	for q, span := range ad.SpansOf(topicSlot) {
+		pos := ad.State.Leases.Position(subSlot, uint16(q))
+		if pos.Next+uint64(pos.Ahead) < span.Next || pos.Leased+pos.Waiting+pos.Parked+pos.Suspended > 0 {
+			return false
+		}
+	}
+	return true
+}
+
+// explainFullDisk extends the refusal of a send with the group or topic that keeps the log.
+func (ld *Leader) explainFullDisk(o *request.Request) {
+	k := ld.Retention.Kept()
+	if k == nil || k.Topics == nil {
+		return
+	}
+	why := k.Why
+	for _, topic := range k.Topics {
+		if !request.MaySee(o.User, protocol.NamesOfTopics, topic) || k.Group != "" && !request.MaySee(o.User, protocol.NamesOfGroups, k.Group) {
+			why = "the log is kept for unfinished jobs that this user may not see. To find them, an operator can run: leasemq topic list"
+		}
+	}
+	o.Refuse(o.Status, o.Why.Detail, o.Why.Message+". Note that "+why)
+}

@@ -1,0 +1,48 @@
+package state
+
+import (
+	"math"
+	"strings"
+
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// ReadUpToFormat is the first format version that can store Topic.ReadUpTo.
+const ReadUpToFormat = 14
+
+// ReadByBroadcast in Topic.ReadUpTo says that broadcasting consumers read the topic. They keep no message.
+const ReadByBroadcast = math.MaxUint64
+
+// AwaitsGroup reports whether the messages of the topic with that id must be kept for its first group. That is so for a
+// topic without a group, with three exceptions: a dead-letter topic, which holds only copies, a topic that a broadcast
+// reads, and one that has received nothing since its last group finished all jobs and was deleted.
+func (st *State) AwaitsGroup(topic uint32) bool {
+	if len(st.Leases.SubsOf(topic)) > 0 {
+		return false
+	}
+	slot, ok := st.Topics.WithID(topic)
+	if !ok || st.Topics.HoldsDeadLetters(slot) {
+		return false
+	}
+	readUpTo := st.Topics.At(slot).ReadUpTo
+	return readUpTo == 0 || readUpTo < st.Topics.Sent(slot)
+}
+
+// HoldsDeadLetters reports whether the topic in a slot is a dead-letter topic.
+func (t *Topics) HoldsDeadLetters(slot uint32) bool {
+	return strings.HasPrefix(t.Name(slot), protocol.DeadLetterPrefix)
+}
+
+// Sent returns the number of messages that the queues of a topic have ever received.
+func (t *Topics) Sent(slot uint32) (n uint64) {
+	for _, q := range t.queueOf[slot] {
+		n += t.Queue(q).Next
+	}
+	return n
+}
+
+// ReadUpToRecord returns the record that sets the topic's ReadUpTo.
+func (x *Topic) ReadUpToRecord(readUpTo uint64) *codec.TopicRules {
+	return &codec.TopicRules{Op: codec.OpUpdate, ID: x.ID, Rules: storedRules(x.Rules, x.KeyQueues, readUpTo)}
+}
