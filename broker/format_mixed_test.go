@@ -44,6 +44,7 @@ func TestMixedDirectory(t *testing.T) {
 		r.writeFormerTopic(prefix + "former")
 		r.writeKeyHolders(prefix + "holders")
 		r.writeReplacements(prefix + "replaced")
+		r.writeStatedRules(prefix + "stated")
 		if prefix == "new-" {
 			r.writeFairGroupAndReset()
 			r.writeAnswered("answered", 7)
@@ -59,6 +60,7 @@ func TestMixedDirectory(t *testing.T) {
 	wantAllRecordsOf(t, dir, 10)
 	wantAllRecordsOf(t, dir, 11)
 	wantAllRecordsOf(t, dir, 12)
+	wantAllRecordsOf(t, dir, 14)
 	wantChangedRecordsOfVersion10(t, dir)
 	wantRowsOfVersion9(t, dir)
 	if *newArchive != "" {

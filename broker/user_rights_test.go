@@ -135,6 +135,7 @@ func TestRightsOfEveryRequest(t *testing.T) {
 		protocol.OpSetFilter:     {&protocol.SetFilterRequest{Group: "billing", Topic: "orders"}, "manage group:billing"},
 		protocol.OpSubscribe:     {&protocol.SubscribeRequest{Group: "billing", Topic: "orders"}, "manage group:billing"},
 		protocol.OpListKeys:      {&protocol.NameRequest{Name: "billing"}, "look group:billing"},
+		protocol.OpStateRules:    {&protocol.GroupRequest{Name: "billing"}, "consume group:billing"},
 		protocol.OpSetKeyLimit:   {&protocol.SetKeyLimitRequest{Running: 1, PerSecond: 1, Group: "billing", Key: "a"}, "manage group:billing"},
 		protocol.OpQueryOffset:   {&protocol.QueryOffsetRequest{Group: "billing", Topic: "orders"}, "look group:billing"},
 		protocol.OpListActions:   {&protocol.ListActionsRequest{Max: 1}, "look *"},

@@ -119,7 +119,7 @@ type FilterChange struct {
 
 // SetFilter changes a group's tag filter on a topic. Leased messages are not affected. Pops never change the filter,
 // and they succeed only if they name all of its tags or no tag. To add a tag, first deploy consumers that name the old
-// and the new tags, and then call SetFilter.
+// and the new tags, which wait for the filter, and then call SetFilter.
 //
 // Errors: ErrGroupNotFound; ErrTopicNotFound, also if the group does not read the topic; ErrOutcomeUnknown if the
 // answer was lost.

@@ -166,11 +166,10 @@ func TestWorkerWithMoreTags(t *testing.T) {
 			synctest.Wait()
 			return func() error { cancel(); return <-ended }
 		}
-		first := work("a")
-		if err := first(); err != nil {
+		second := work("a", "b")
+		if _, err := c.SetFilter(t.Context(), "g", "jobs", client.FilterOptions{Tags: []string{"a"}}); err != nil {
 			t.Fatal(err)
 		}
-		second := work("a", "b")
 		p := c.Producer(client.ProducerOptions{})
 		for _, tag := range []string{"b", "a", "b"} {
 			if _, err := p.Send(t.Context(), &client.Message{Topic: "jobs", Tag: tag, Body: []byte("x")}); err != nil {

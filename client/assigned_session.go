@@ -47,6 +47,9 @@ type Share struct {
 //
 // Errors: ErrGroupMode if the group is not assigned; ErrTopicNotFound; the error of Session.Err.
 func (s *Session) JoinTopic(ctx context.Context, topic string, o JoinOptions) (*Share, error) {
+	if err := s.client.checkFilter(ctx, s.group, topic, o.FilterTags); err != nil {
+		return nil, err
+	}
 	request := protocol.JoinTopicRequest{Session: s.id, Topic: topic, FilterTags: o.FilterTags, Start: uint8(o.Start)}
 	if !o.StartAt.IsZero() {
 		request.Start, request.StartTimeMs = protocol.StartTime, uint64(max(o.StartAt.UnixMilli(), 1))

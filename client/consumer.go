@@ -23,9 +23,8 @@ const (
 	maxJobs = protocol.MaxReclaimReceipts
 )
 
-// ConsumerOptions configure a Consumer. Most programs call Client.Work or Client.WorkBatch instead, which set Create,
-// Will and the Profile "jobs". Without Will, the jobs of a killed worker wait for the session timeout. Without a
-// Profile, a new group retries a failing job forever.
+// ConsumerOptions configure a Consumer. Most programs call Client.Work or Client.WorkBatch instead, which set Create
+// and Will. Without Will, the jobs of a killed worker wait for the session timeout.
 type ConsumerOptions struct {
 	// ConsumerID identifies the consumer in its group. If another process registers the same id, this consumer is
 	// fenced and Run returns ErrSessionFenced. Default: the host, the process id and a random part. ClientInfo
@@ -35,20 +34,22 @@ type ConsumerOptions struct {
 	// it is not created again, and Run returns ErrTopicNotFound.
 	Create bool
 	// Profile selects the rules of a group that Create creates; see GroupOptions.Profile. An existing group keeps its
-	// rules, which Client.UpdateGroupWith and "leasemq group update" can change. Run logs a warning if that group has
-	// only defaults for the rules of the profile. Default: none.
+	// rules, which Client.UpdateGroupWith and "leasemq group update" can change. If the option is set, Run logs a warning
+	// if that group has only defaults for the rules of the profile. Default: "jobs", and none for RunAssigned.
 	Profile string
-	// Ordered makes a group that Create creates an ordered group: messages with the same Message.OrderKey run one at a
-	// time, in the order in which they were sent. An existing group keeps its rules, and Run logs a warning if it is
-	// not ordered. RunAssigned ignores the option, because it handles each queue in order.
+	// Ordered makes the group ordered: messages with the same Message.OrderKey run one at a time, in the order in which
+	// they were sent. An existing group is changed once, so an operator can turn the order off again. If the user lacks
+	// the right for that change, Run returns ErrNotAllowed. RunAssigned ignores the option, because it handles each queue
+	// in order.
 	Ordered bool
-	// Fair makes a group that Create creates a fair group; see GroupOptions.Fair. An existing group keeps its rules,
-	// and Run logs a warning if it is not fair. RunAssigned ignores the option.
+	// Fair makes the group fair, unless it is ordered; see GroupOptions.Fair. It applies to an existing group as Ordered
+	// does. RunAssigned ignores the option.
 	Fair bool
 	// Priorities gives a topic that Create creates priorities; see TopicOptions.Priorities. An existing topic is left as
 	// it is. RunAssigned ignores the option.
 	Priorities bool
-	// FilterTags, Start and StartAt apply when the group first reads the topic. See PopOptions.
+	// FilterTags, Start and StartAt apply when the group first reads the topic. See PopOptions. If the group's filter
+	// lacks one of the tags, a starting consumer logs that, and waits until the filter has it.
 	FilterTags []string
 	Start      Start
 	StartAt    time.Time
@@ -56,6 +57,10 @@ type ConsumerOptions struct {
 	// and schedules that no worker knows; see Client.Tasks. It does not affect which messages the consumer gets.
 	// task.Mux.Run sets the option, and RunAssigned ignores it.
 	Tasks []DeclaredTask
+	// Program is the value of the property leasemq-program in the schedules that the consumer's program puts for its
+	// tasks. The broker deletes such a schedule when Tasks lists its task without one, and no other consumer declares it.
+	// task.Mux.Run sets the option.
+	Program string
 
 	// Workers is the number of handlers that run concurrently, at most 4,096. Default: 1.
 	Workers int

@@ -104,7 +104,7 @@ func TestConsumerReclaims(t *testing.T) {
 		if wait := time.Since(lostAt); wait < minBackOff || wait > 3*minBackOff {
 			t.Errorf("registered again after %v", wait)
 		}
-		if m.Previous != 77 || m.ConsumerID != "me" || m.ReclaimMs != 60_000 || len(m.Receipts) != 4 || r.Flags != protocol.FlagCreate {
+		if m.Previous != 77 || m.ConsumerID != "me" || m.ReclaimMs != 60_000 || len(m.Receipts) != 4 {
 			t.Errorf("got %+v", m)
 		}
 		s.p.refuse(ack, protocol.SessionNotFound, "")

@@ -20,7 +20,14 @@ import (
 // It returns nil, nil if ctx ends.
 func (k *Consumer) register(ctx context.Context, o *RegisterOptions, group GroupOptions, wait *backOff, logRetry func(string, error)) (*Session, error) {
 	for {
-		s, err := k.client.Register(ctx, k.group, *o)
+		var s *Session
+		err := k.awaitFilter(ctx, logRetry)
+		if err == nil {
+			err = k.stateRules(ctx, group)
+		}
+		if err == nil {
+			s, err = k.client.Register(ctx, k.group, *o)
+		}
 		if k.opts.Create && errors.Is(err, ErrGroupNotFound) {
 			if err = k.makeGroup(ctx, group); err == nil {
 				continue
@@ -41,6 +48,19 @@ func (k *Consumer) register(ctx context.Context, o *RegisterOptions, group Group
 	}
 }
 
+// stateRules applies the order or the fairness that the consumer asks for. If the broker cannot do that,
+// checkGroupIsOrdered logs a warning.
+func (k *Consumer) stateRules(ctx context.Context, o GroupOptions) error {
+	if !o.Ordered && !o.Fair {
+		return nil
+	}
+	request := protocol.GroupRequest{Name: k.group, Rules: GroupRules{Ordered: o.Ordered, Fair: o.Fair}}
+	if err := k.client.admin(ctx, protocol.OpStateRules, request.Validate(), &request, nil); !errors.Is(err, ErrUnsupported) {
+		return err
+	}
+	return nil
+}
+
 // makeGroup creates the group. It is not an error if another client has just created it.
 func (k *Consumer) makeGroup(ctx context.Context, o GroupOptions) error {
 	err := k.client.CreateGroupWith(ctx, k.group, o)
@@ -57,7 +77,7 @@ type DeclaredTask struct {
 }
 
 // declareTasks sends the consumer's tasks to the broker until the session ends. The broker keeps them in memory, so they
-// are sent again after a restart or a change of leader. They only inform operators, so a refusal is not an error.
+// are sent again after a restart or a change of leader. No job depends on them, so a refusal is not an error.
 func (k *Consumer) declareTasks(s *Session) {
 	r := protocol.DeclareTasksRequest{Session: s.id, Topic: k.topic}
 	for _, x := range k.opts.Tasks {
@@ -70,6 +90,9 @@ func (k *Consumer) declareTasks(s *Session) {
 	// The broker keeps one copy of equal lists.
 	slices.SortFunc(r.Tasks, func(a, b protocol.DeclaredTask) int { return strings.Compare(a.Tag, b.Tag) })
 	for wait := (backOff{}); s.ctx.Err() == nil; {
+		if r.Program = ""; k.client.link.limits.Load().programs {
+			r.Program = k.opts.Program
+		}
 		err := k.client.admin(s.ctx, protocol.OpDeclareTasks, r.Validate(), &r, nil)
 		// The first pop may have yet to create the topic.
 		if errors.Is(err, ErrTopicNotFound) || errors.Is(err, ErrDraining) {
@@ -209,9 +232,6 @@ func nameHint(kind, name, other string, names []string) string {
 // Order by key needs both an ordered group and messages with an order key. With only one of them, messages run out of
 // order without any error, so Run logs one warning for each of the two mistakes.
 
-// onlyNewGroups ends a hint. It names no option, because "leasemq work" and Python workers log these hints too.
-const onlyNewGroups = "; a consumer's own settings apply only to a group that it creates"
-
 // orderChecks records which mistakes a run has looked into. Only the goroutine of Run uses it.
 type orderChecks struct{ group, key bool }
 
@@ -242,14 +262,14 @@ func (r *consumerRun) checkGroupIsOrdered(ctx context.Context) {
 	if r.opts.Fair {
 		r.warnIf(ctx, func(rules *GroupRules) bool { return !rules.Fair },
 			"the group is not fair, so the backlog of one OrderKey can delay the others",
-			"run leasemq group update "+r.k.group+" --fair"+onlyNewGroups)
+			"run leasemq group update "+r.k.group+" --fair")
 		return
 	}
 	unordered := func(rules *GroupRules) bool {
 		return !rules.Ordered && (r.opts.Ordered || !rules.Fair && rules.MaxPerKey == 0 && rules.MaxKeyRate == 0)
 	}
 	r.warnIf(ctx, unordered, "the group is not ordered, so messages with the same OrderKey can run out of order",
-		"run leasemq group update "+r.k.group+" --ordered"+onlyNewGroups)
+		"run leasemq group update "+r.k.group+" --ordered")
 }
 
 // checkProfile warns if the consumer has a profile, but the group was created without one, as by a first pop. A client
@@ -264,7 +284,7 @@ func (r *consumerRun) checkProfile(ctx context.Context) {
 	}
 	r.warnIf(ctx, func(rules *GroupRules) bool { return !rules.Assigned && hasOnlyDefaults(rules, profile) },
 		"the group was created without the profile "+profile.Name+", so a job that keeps failing is retried forever",
-		"run leasemq group update "+r.k.group+" --profile "+profile.Name+onlyNewGroups)
+		"run leasemq group update "+r.k.group+" --profile "+profile.Name+"; a worker's profile applies only to a group that it creates")
 }
 
 // hasOnlyDefaults reports whether each rule that profile would set has its default value. Applying the profile then

@@ -117,10 +117,9 @@ func TestConsumerKeepsOrderOrWarnsOnce(t *testing.T) {
 	orderKey, key := client.Message{OrderKey: "k"}, client.Message{Key: "k"}
 	ordered, limited := &client.GroupOptions{Ordered: true}, &client.GroupOptions{MaxPerKey: 2}
 	// Python workers and "leasemq work" log these hints too, so they must not assume a Go program.
-	const onlyNew = "; a consumer's own settings apply only to a group that it creates"
 	hints := map[string]string{
-		"is not ordered": "run leasemq group update group --ordered" + onlyNew,
-		"is not fair":    "run leasemq group update group --fair" + onlyNew,
+		"is not ordered": "run leasemq group update group --ordered",
+		"is not fair":    "run leasemq group update group --fair",
 		"no OrderKey":    "Message.OrderKey in Go, order_key in Python, or leasemq send --order-key",
 	}
 	for name, x := range map[string]struct {
@@ -135,11 +134,12 @@ func TestConsumerKeepsOrderOrWarnsOnce(t *testing.T) {
 			options: client.ConsumerOptions{Ordered: true, Profile: "jobs"}, message: orderKey, inOrder: true,
 		},
 		"Ordered for an existing group": {
-			options: client.ConsumerOptions{Ordered: true}, group: limited, message: orderKey, warning: "is not ordered",
+			options: client.ConsumerOptions{Ordered: true}, group: limited, message: orderKey, inOrder: true,
 		},
-		"Fair": {options: client.ConsumerOptions{Fair: true}, message: orderKey},
-		"Fair for an existing group": {
-			options: client.ConsumerOptions{Fair: true}, group: limited, message: orderKey, warning: "is not fair",
+		"Fair":                       {options: client.ConsumerOptions{Fair: true}, message: orderKey},
+		"Fair for an existing group": {options: client.ConsumerOptions{Fair: true}, group: limited, message: orderKey},
+		"Fair for an ordered group": {
+			options: client.ConsumerOptions{Fair: true}, group: ordered, message: orderKey, inOrder: true, warning: "is not fair",
 		},
 		"order key in a fair group":       {group: &client.GroupOptions{Fair: true}, message: orderKey},
 		"fair while the consumer runs":    {update: &client.GroupOptions{Fair: true}, message: orderKey},
@@ -283,4 +283,35 @@ func TestConsumerWarnsOnceAboutAGroupWithoutItsProfile(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestAConsumerCreatesItsGroupForJobsAndAppliesItsOrderOnce(t *testing.T) {
+	inHouse(t, func(t *testing.T, h *house) {
+		c, _ := h.process()
+		defer c.Close()
+		run := func(ordered bool) client.GroupRules {
+			t.Helper()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			o := client.ConsumerOptions{Create: true, Ordered: ordered, Logger: slog.New(slog.DiscardHandler)}
+			err := c.Consumer("billing", "orders", o).Run(ctx, func(context.Context, *client.Delivery) error { return nil })
+			rules, rulesErr := c.GroupRules(t.Context(), "billing")
+			if err := errors.Join(err, rulesErr); err != nil {
+				t.Fatal(err)
+			}
+			return rules
+		}
+		if r := run(false); r.MaxRenewals != protocol.UnlimitedRenewals || r.MaxFailures != 25 || r.Ordered {
+			t.Errorf("the new group has %s", r.Flags())
+		}
+		if !run(true).Ordered {
+			t.Error("the existing group has not become ordered")
+		}
+		if err := c.UpdateGroup(t.Context(), "billing", client.GroupRules{Unordered: true}); err != nil {
+			t.Fatal(err)
+		}
+		if run(true).Ordered {
+			t.Error("a restart has undone the operator's change")
+		}
+	})
 }

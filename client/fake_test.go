@@ -200,10 +200,13 @@ func (p *peer) serve(hello protocol.HelloAnswer, mute bool, bye *goodbye) {
 			return
 		}
 		var again protocol.HelloRequest
+		var filter protocol.SetFilterRequest
 		switch {
 		case r.Opcode == protocol.OpHello && again.Decode(r.body) == nil && again.Connection != 0:
 			p.answer(r, protocol.OK, &hello)
 			close(p.chosen)
+		case r.Opcode == protocol.OpSetFilter && filter.Decode(r.body) == nil && filter.DryRun: // see checkFilter
+			p.answer(r, protocol.OK, &protocol.SetFilterAnswer{})
 		case !first:
 			p.frames <- r
 		case mute:

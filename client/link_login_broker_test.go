@@ -177,6 +177,7 @@ func userWhileOthersWork(t *testing.T, user, password string, late time.Duration
 		if err := c.CreateTopic(ctx, "jobs", 4); err != nil {
 			t.Fatal(err)
 		}
+		must(t, c.CreateGroup(ctx, "g", client.GroupRules{})) // with a session timeout of 10 s
 		const senders, each = 8, 100
 		var handled, failed atomic.Int64
 		seen := sync.Map{}

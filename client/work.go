@@ -3,6 +3,8 @@ package client
 import (
 	"context"
 	"time"
+
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // WorkOption changes the options of the consumer that Client.Work or Client.WorkBatch runs. Any function of this type
@@ -43,7 +45,7 @@ func (c *Client) WorkBatch(ctx context.Context, group, topic string, h BatchHand
 
 // worker returns the consumer for Work and WorkBatch.
 func (c *Client) worker(group, topic string, opts []WorkOption) *Consumer {
-	o := ConsumerOptions{Create: true, Profile: "jobs", Will: true}
+	o := ConsumerOptions{Create: true, Profile: protocol.WorkerProfile, Will: true}
 	for _, change := range opts {
 		change(&o)
 	}

@@ -45,6 +45,19 @@ func Priority(payload []byte) (name []byte, ok bool) {
 	return name, next != at
 }
 
+// Program returns the value of PropertyProgram in a payload, or an empty string. Unlike Priority, it allocates.
+func Program(payload []byte) string {
+	var v View
+	if v.Parse(payload) == nil {
+		for _, p := range v.Message().Properties {
+			if p.Name == PropertyProgram {
+				return p.Value
+			}
+		}
+	}
+	return ""
+}
+
 // StartWithin returns the value of PropertyStartWithin in a validated payload, or 0 if the message has no start
 // deadline.
 func StartWithin(payload []byte) (ms int64) {

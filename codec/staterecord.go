@@ -131,6 +131,8 @@ func NewStateRecord(t Type) StateRecord {
 		return new(User)
 	case TypeSessionOwner:
 		return new(SessionOwner)
+	case TypeStatedRules:
+		return new(StatedRules)
 	case TypeKeyLimit:
 		return new(KeyLimit)
 	case TypeSchedule:

@@ -53,6 +53,7 @@ type group struct {
 	id      uint32
 	live    uint32 // number of live sessions
 	rules   Rules
+	stated  statedValues
 	version uint64
 	// idleMs is the wall clock at which the group's hold period began: when it was created, when its last session
 	// ended, or at HoldAnew. It is meaningless while the group has a session.

@@ -9,7 +9,7 @@ import (
 var (
 	groupRowBytes = codec.RowBytes(&codec.GroupRulesRow{
 		Rules: make([]codec.Rule, len(protocol.Rules)), Totals: make([]codec.EarlierTotal, maxTotals), Name: make([]byte, protocol.MaxWireNameBytes),
-	})
+	}) + codec.RowBytes(&codec.StatedRules{Rules: make([]codec.Rule, MaxStated)})
 	sessionRowBytes = codec.RowBytes(&codec.SessionRow{}) + codec.RowBytes(&codec.SessionOwner{})
 )
 

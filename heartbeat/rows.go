@@ -45,6 +45,11 @@ func (v *View) Rows(emit func(kind codec.RowKind, row []byte) error) error {
 		if err := emit(codec.RowGroupRules, b); err != nil {
 			return err
 		}
+		if g := v.groups.At(i); g.stated.n > 0 {
+			if err := emit(codec.RowStatedRules, g.statedRow(b[:0])); err != nil {
+				return err
+			}
+		}
 	}
 	for i := v.endedHead; i != 0; i = v.sessions.At(i).nextEnded {
 		b = v.session(b[:0], i)

@@ -461,6 +461,10 @@ func (m *DeclareTasksRequest) Append(dst []byte) []byte {
 		dst = appendBool(dst, x.Scheduled)
 		dst = appendShort(dst, x.Tag)
 	}
+	if len(m.Program) == 0 {
+		return dst
+	}
+	dst = appendShort(dst, m.Program)
 	return dst
 }
 
@@ -476,6 +480,15 @@ func (m *DeclareTasksRequest) Decode(b []byte) error {
 		x := &m.Tasks[i]
 		x.Scheduled = r.bool("scheduled")
 		r.text("tag", MaxFieldBytes, &x.Tag)
+	}
+	r.list = ""
+	if len(r.b) == 0 {
+		m.Program = ""
+	} else {
+		r.text("program", MaxFieldBytes, &m.Program)
+		if len(m.Program) == 0 {
+			r.fail(Invalid, "program", 0, "is present but empty")
+		}
 	}
 	return r.done()
 }

@@ -108,6 +108,9 @@ const (
 	// reason of a postponement, and WAIT may report WaitPostponed and WaitBusy.
 	FeatureTasks uint64 = 1 << 62
 
+	// FeaturePrograms: a DECLARE_TASKS may end with DeclareTasksRequest.Program.
+	FeaturePrograms uint64 = 1 << 37
+
 	// FeatureAttemptTimes: the answer to LIST_TASKS ends with ListTasksAnswer.Attempts, if it has rows.
 	FeatureAttemptTimes uint64 = 1 << 33
 
@@ -213,7 +216,7 @@ const (
 		FeatureSupersede | FeatureAnswered | FeatureReplace | FeatureDelayedKeys | FeatureListIDs |
 		FeatureResults | FeatureStoresResults | FeatureWaitDetails |
 		FeatureCluster | FeatureRelayed |
-		FeatureMemberDetails | FeatureAttemptTimes |
+		FeatureMemberDetails | FeatureAttemptTimes | FeaturePrograms |
 		FeatureSessionCredit | FeatureInFlight | FeatureCloseGrace | FeatureUnseen | FeatureRefusal | FeatureListPages | FeatureRuleList | FeatureReject |
 		FeatureCancel | FeatureLeaseChanged | FeatureProgress | FeatureLogin | FeatureFilterDiffers | FeatureOwnLengths | FeatureResume | FeatureByKey | FeatureAssigned |
 		FeatureAnswersRevoked |

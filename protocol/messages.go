@@ -502,7 +502,7 @@ const (
 	BackOffExponentialAgain BackOff = 4
 )
 
-// GroupRequest is the body of CREATE_GROUP and UPDATE_GROUP.
+// GroupRequest is the body of CREATE_GROUP, UPDATE_GROUP and STATE_RULES.
 type GroupRequest struct {
 	Name  string
 	Rules GroupRules

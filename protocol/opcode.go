@@ -52,6 +52,7 @@ const (
 	OpListTopicRules Opcode = 0x26
 	OpCreateGroup    Opcode = 0x28
 	OpUpdateGroup    Opcode = 0x29
+	OpStateRules     Opcode = 0x5c
 	OpDeleteGroup    Opcode = 0x2a
 	OpListGroups     Opcode = 0x2b
 	OpShowGroup      Opcode = 0x2c

@@ -81,6 +81,7 @@ var opcodeTable = [256]opcodeRow{
 	OpListTopicRules:  {name: "LIST_TOPIC_RULES", traits: repeatable | listAnswer},
 	OpCreateGroup:     {name: "CREATE_GROUP", traits: writes, action: "group create"},
 	OpUpdateGroup:     {name: "UPDATE_GROUP", traits: writes, action: "group update"},
+	OpStateRules:      {name: "STATE_RULES", traits: writes | repeatable, action: "group update"},
 	OpDeleteGroup:     {name: "DELETE_GROUP", traits: writes, action: "group delete"},
 	OpListGroups:      {name: "LIST_GROUPS", traits: repeatable | listAnswer},
 	OpShowGroup:       {name: "SHOW_GROUP", traits: repeatable | listAnswer},

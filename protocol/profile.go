@@ -12,10 +12,13 @@ type Profile struct {
 	Rules   GroupRules // rules that are zero are not part of the profile
 }
 
+// WorkerProfile names the profile of a group that a worker creates, unless the worker states another.
+const WorkerProfile = "jobs"
+
 // Profiles lists all profiles. The broker does not know them; the client converts a profile to rules.
 var Profiles = []Profile{
 	{
-		Name: "jobs", Meaning: "jobs that take seconds to hours",
+		Name: WorkerProfile, Meaning: "jobs that take seconds to hours",
 		Rules: GroupRules{
 			MaxRenewals: UnlimitedRenewals, MaxTotalMs: 24 * 60 * 60 * 1000,
 			HeartbeatMs: 5000, SessionTimeoutMs: 30_000,

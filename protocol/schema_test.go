@@ -79,6 +79,7 @@ var featureNames = map[uint64]string{
 	FeatureDelayedKeys:     "DELAYED_KEYS",
 	FeatureListIDs:         "LIST_IDS",
 	FeatureAnswered:        "ANSWERED",
+	FeaturePrograms:        "PROGRAMS",
 	FeatureAttemptTimes:    "ATTEMPT_TIMES",
 	FeatureSuspects:        "SUSPECTS",
 	FeatureMemberDetails:   "MEMBER_DETAILS",

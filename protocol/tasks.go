@@ -12,12 +12,14 @@ const (
 // DeclareTasksRequest names the tasks that a session can run. A task is the tag of its messages. The request replaces
 // the session's previous declaration. The answer has no body.
 //
-//wire:layout "DECLARE_TASKS request" Session Topic:name Partial Tasks:max=MaxDeclaredTasks
+//wire:layout "DECLARE_TASKS request" Session Topic:name Partial Tasks:max=MaxDeclaredTasks Program:optional
 type DeclareTasksRequest struct {
 	Session uint64
 	Topic   string
 	Partial bool // the session can also run tasks that are not listed
 	Tasks   []DeclaredTask
+	// Program is the property leasemq-program of the schedules that the worker's program puts; only with FeaturePrograms.
+	Program string
 }
 
 // DeclaredTask is a task that a worker can run.
@@ -142,6 +144,9 @@ type ListTasksAnswer struct {
 func (m *DeclareTasksRequest) Validate() error {
 	if len(m.Tasks) > MaxDeclaredTasks {
 		return invalid(MaxDeclaredTasks, "%d tasks are declared, but the limit is %d", len(m.Tasks), MaxDeclaredTasks)
+	}
+	if len(m.Program) > MaxFieldBytes {
+		return invalid(MaxFieldBytes, "the program has %d bytes, but the limit is %d", len(m.Program), MaxFieldBytes)
 	}
 	for _, x := range m.Tasks {
 		if x.Tag == "" || len(x.Tag) > MaxFieldBytes {

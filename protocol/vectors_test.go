@@ -550,6 +550,9 @@ func vectors() []vector {
 		request("DECLARE_TASKS", OpDeclareTasks, &DeclareTasksRequest{
 			Session: session, Topic: "tasks", Tasks: []DeclaredTask{{false, "shop.charge"}, {true, "shop.cleanup"}},
 		}),
+		request("DECLARE_TASKS", OpDeclareTasks, &DeclareTasksRequest{
+			Session: session, Topic: "tasks", Tasks: []DeclaredTask{{false, "shop.cleanup"}}, Program: "3f2a9c0d41be",
+		}).of("PROGRAMS"),
 		answer("DECLARE_TASKS", OpDeclareTasks, nil),
 		request("LIST_TASKS", OpListTasks, &ListTasksRequest{Census: true, Group: "tasks", Tag: "shop.charge"}),
 		answer("LIST_TASKS", OpListTasks, &ListTasksAnswer{
@@ -671,6 +674,8 @@ func vectors() []vector {
 		answer("RESET_GROUP", OpResetGroup, &ResetGroupAnswer{Rows: []ResetQueue{{Queue: 2, Before: 812, Next: 41, Again: 770, Leased: 3, Dead: 1}, {Queue: 5, Before: 40, Next: 41, Passed: 1}}}),
 		request("SET_FILTER", OpSetFilter, &SetFilterRequest{Group: "billing", Topic: "orders", Tags: []string{"new", "paid"}, DryRun: true}),
 		answer("SET_FILTER", OpSetFilter, &SetFilterAnswer{Changed: true, Skipped: 4711, Waiting: 12, Has: 3, Shared: 2}),
+		request("STATE_RULES", OpStateRules, &GroupRequest{Name: "billing", Rules: GroupRules{Ordered: true}}),
+		answer("STATE_RULES", OpStateRules, nil),
 		request("SET_KEY_LIMIT", OpSetKeyLimit, &SetKeyLimitRequest{Running: 20, PerSecond: UnlimitedPerKey, Group: "billing", Key: "customer 7"}),
 		answer("SET_KEY_LIMIT", OpSetKeyLimit, nil),
 		request("LIST_KEYS", OpListKeys, &NameRequest{Name: "billing"}),

@@ -112,6 +112,9 @@ func DelayCrash(ctx context.Context, o DelayCrashOptions) (report DelayCrashRepo
 		return report, err
 	}
 	defer c.Close()
+	if err := createPlainGroup(ctx, c, "workers"); err != nil {
+		return report, err
+	}
 	consuming, stop := context.WithCancel(ctx)
 	var consumers sync.WaitGroup
 	for range 2 {

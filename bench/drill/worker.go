@@ -49,11 +49,14 @@ func RunWorker(ctx context.Context, o WorkerOptions, out io.Writer) error {
 		return fmt.Errorf("bench: worker: %w", err)
 	}
 	defer c.Close()
+	if err := createPlainGroup(ctx, c, o.Group); err != nil {
+		return fmt.Errorf("bench: worker: %w", err)
+	}
 	w := &worker{out: json.NewEncoder(out), cancelled: map[*client.Delivery]bool{}}
 	err = c.Work(ctx, o.Group, o.Topic, w.work, client.Handlers(o.Workers), func(k *client.ConsumerOptions) {
 		k.ConsumerID, k.Invisible, k.FinishWithin, k.OnSettled = o.ConsumerID, o.Lease, o.FinishJobs, w.settled
 		k.Will, k.CloseGrace = o.Will, o.CloseGrace
-		k.Profile = "" // a missing group gets the broker's defaults
+		k.Profile = ""
 	})
 	w.say(bench.WorkerEvent{Event: bench.EventEnded, Why: text(err)})
 	if err != nil {
@@ -133,4 +136,12 @@ func (w *worker) settled(d *client.Delivery, err error) {
 		e.Event, e.Why = bench.EventRefused, err.Error()
 	}
 	w.say(e)
+}
+
+// createPlainGroup gives a missing group the broker's defaults, instead of the profile that its first consumer would.
+func createPlainGroup(ctx context.Context, c *client.Client, group string) error {
+	if err := c.CreateGroup(ctx, group, client.GroupRules{}); !errors.Is(err, client.ErrExists) {
+		return err
+	}
+	return nil
 }

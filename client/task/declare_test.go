@@ -216,3 +216,26 @@ func TestTasksOfOneTopicMustAgreeOnUniqueUntil(t *testing.T) {
 		}
 	})
 }
+
+func TestAGroupHasRoomForTheTimeoutOfATask(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		deploy := func(timeout, want time.Duration) {
+			t.Helper()
+			var mux task.Mux
+			task.Handle(&mux, task.New[task.None]("train", task.Timeout(timeout)), doNothing)
+			b.deploy(&mux)()
+			rules, err := b.client.GroupRules(t.Context(), "tasks")
+			if check(t, err); rules.MaxTotalMs != uint64(want.Milliseconds()) {
+				t.Errorf("with a timeout of %v, the group allows %d ms, want %v", timeout, rules.MaxTotalMs, want)
+			}
+		}
+		deploy(48*time.Hour, 48*time.Hour+time.Minute)
+		deploy(72*time.Hour, 72*time.Hour+time.Minute)
+		deploy(time.Hour, 72*time.Hour+time.Minute)
+		check(t, b.client.UpdateGroupWith(t.Context(), "tasks", client.GroupOptions{MaxTotal: 6 * time.Hour}))
+		deploy(72*time.Hour, 6*time.Hour)
+		if log := b.log.String(); strings.Count(log, "leasemq group update tasks --max-total 72h1m") != 1 {
+			t.Errorf("the worker does not report the operator's limit once:\n%s", log)
+		}
+	})
+}

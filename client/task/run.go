@@ -33,8 +33,9 @@ func (mux *Mux) Work(ctx context.Context, c *client.Client, opts ...client.WorkO
 // different topics can overlap. For pools of different sizes, use one Mux per topic.
 //
 // Run first creates missing topics and groups, and puts the tasks' schedules. A new topic gets priorities. A new group
-// gets o.Profile, by default "jobs", and allows as many failures as the tasks' Retries need. An existing group keeps its
-// rules, and Run logs a warning if it allows fewer.
+// gets o.Profile, by default "jobs", with room for the tasks' Retries and Timeout. An existing group gets room for a Timeout
+// beyond the profile's limit, and Run logs a warning if its other limits are too low. The broker deletes the schedule of a
+// task that no longer has one.
 //
 // Run also sets the topics' rules for unique keys. It logs a warning for each task whose keys then give less protection
 // than its UniqueFor or UniqueUntil asks for.
@@ -46,7 +47,7 @@ func (mux *Mux) Run(ctx context.Context, c *client.Client, o client.ConsumerOpti
 	if len(mux.routes) == 0 {
 		return errors.New("task: the Mux has no tasks")
 	}
-	o.Create, o.Priorities, o.Profile, o.Logger = true, true, cmp.Or(o.Profile, taskinfo.DefaultProfile), cmp.Or(o.Logger, c.Logger())
+	o.Create, o.Priorities, o.Profile, o.Logger = true, true, cmp.Or(o.Profile, protocol.WorkerProfile), cmp.Or(o.Logger, c.Logger())
 	retries := taskinfo.RetriesByTopic(mux)
 	if err := mux.declare(ctx, c, &o, retries); err != nil || ctx.Err() != nil {
 		return err
@@ -59,7 +60,7 @@ func (mux *Mux) Run(ctx context.Context, c *client.Client, o client.ConsumerOpti
 	var consumers sync.WaitGroup
 	for i, topic := range topics {
 		o := o
-		o.Tasks = mux.tasksOf(topic)
+		o.Tasks, o.Program = mux.tasksOf(topic), declare.ProgramMark(programName())
 		consumers.Go(func() {
 			if err := c.Consumer(topic, topic, o).Run(ctx, h); err != nil {
 				errs[i] = fmt.Errorf("tasks of topic %s: %w", topic, err)
@@ -96,10 +97,16 @@ func (mux *Mux) tasksOf(topic string) (list []client.DeclaredTask) {
 	return list
 }
 
-func newGroupRules(profile *protocol.Profile, o *client.ConsumerOptions, retries int) client.GroupRules {
-	rules := profile.Complete(client.GroupRules{Ordered: o.Ordered, Fair: o.Fair})
-	declare.AllowRetries(&rules, retries)
-	return rules
+// groupOf returns what the options and the tasks say about the group of a topic.
+func (mux *Mux) groupOf(topic string, profile *protocol.Profile, o *client.ConsumerOptions) declare.Group {
+	g := declare.Group{Name: topic, Stated: client.GroupRules{Ordered: o.Ordered, Fair: o.Fair}, Retries: taskinfo.RetriesByTopic(mux)[topic]}
+	g.All = profile.Complete(g.Stated)
+	for _, r := range mux.routes {
+		if r.topic == topic {
+			g.Timeout = max(g.Timeout, r.timeout)
+		}
+	}
+	return g
 }
 
 // declare checks the filters, creates the missing groups, and puts the schedules. It returns nil if ctx ends.
@@ -108,18 +115,18 @@ func (mux *Mux) declare(ctx context.Context, c *client.Client, o *client.Consume
 	if err != nil {
 		return fmt.Errorf("%w: %w", client.ErrInvalid, err)
 	}
-	for group, n := range retries {
+	for group := range retries {
 		if err := mux.prepareTopic(ctx, c, o, group); err != nil {
 			return err
 		}
-		switch current, err := declare.Group(ctx, c, o.Logger, group, newGroupRules(profile, o, n)); {
+		g := mux.groupOf(group, profile, o)
+		switch current, err := g.Apply(ctx, c, o.Logger); {
 		case ctx.Err() != nil:
 			return nil
-		case errors.Is(err, client.ErrNotAllowed): // a user who may not look at the group may still consume from it
 		case err != nil:
-			return fmt.Errorf("cannot create group %s: %w", group, err)
+			return fmt.Errorf("cannot set up group %s: %w", group, err)
 		default:
-			declare.WarnAboutRetries(o.Logger, group, current, n)
+			g.WarnAboutLimits(o.Logger, current)
 		}
 	}
 	var schedules []declare.Schedule

@@ -70,7 +70,7 @@ func TestAScheduleReportsItsLastRunAndThatNoWorkerDeclaresIt(t *testing.T) {
 		task.Handle(&before, task.New[task.None]("cleanup", task.Cron("* * * * *", "")), func(context.Context, task.None) error {
 			return client.ErrReject("disk full")
 		})
-		task.Handle(&after, task.New[task.None]("cleanup"), succeed)
+		task.Handle(&after, task.New[task.None]("another"), succeed)
 		want := func(lastRun string, undeclared bool) {
 			t.Helper()
 			time.Sleep(61 * time.Second)
@@ -84,6 +84,6 @@ func TestAScheduleReportsItsLastRunAndThatNoWorkerDeclaresIt(t *testing.T) {
 		stop()
 		want("ready", false)
 		b.startWorker(&after)
-		want("done", true)
+		want("retrying", true)
 	})
 }

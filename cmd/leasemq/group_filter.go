@@ -40,12 +40,12 @@ func (a *app) groupFilter() *cobra.Command {
 		Args: oneName("group"),
 		Long: `Shows or changes the tag filter with which a group reads a topic.
 
-A consumer keeps working if it asks for all tags of the filter, or for no tags. To change the filter
-without an outage, start the consumers with both the old and the new tags, change the filter, and
-then remove the old tags from the consumers.
+A running consumer keeps working if it asks for all tags of the filter, or for no tags. To add a tag
+without a pause, start the consumers that name it, which wait for the filter, and then change the
+filter. To remove a tag, change the filter, and then deploy the consumers without it.
 
-RocketMQ consumers need the opposite order, because the gateway refuses them unless they ask for
-exactly the filter's tags. Change the filter first, and then deploy them. New messages wait meanwhile.
+The gateway refuses RocketMQ consumers unless they ask for exactly the filter's tags. Always change
+the filter first, and then deploy them. New messages wait meanwhile.
 
 Leased jobs finish as usual. Other messages that do not match the new filter are skipped, including
 retrying ones. Messages that were skipped earlier stay skipped; use 'leasemq group reset' to deliver

@@ -55,7 +55,7 @@ const guardCommandName = "work-guard"
 func (a *app) workCommand() *cobra.Command {
 	o := work.Options{Consumer: client.ConsumerOptions{Create: true}}
 	profile := oneOf(protocol.NamesOfProfiles(protocol.Profiles)...)
-	profile.value = "jobs"
+	profile.value = protocol.WorkerProfile
 	result := oneOf("none", "stdout")
 	var health string
 	c := &cobra.Command{

@@ -200,6 +200,12 @@ func (l *Loader) loadRow(kind codec.RowKind, b []byte) error {
 			return err
 		}
 		return l.st.Sessions.LoadSession(&r, l.st.LeaseMs)
+	case codec.RowStatedRules:
+		var r codec.StatedRules
+		if err := r.Decode(b); err != nil {
+			return err
+		}
+		return l.st.Sessions.SetStated(&r)
 	case codec.RowSessionOwner:
 		var r codec.SessionOwner
 		if err := r.Decode(b); err != nil {

@@ -260,6 +260,8 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 		st.Sessions.Assigned(r.Group)
 	case *codec.Commit:
 		st.Leases.Commit(r, h.LeaseMs)
+	case *codec.StatedRules:
+		return st.Sessions.SetStated(r)
 	case *codec.SessionOwner:
 		st.Sessions.Owner(r)
 	case *codec.User:

@@ -3,9 +3,9 @@ package work
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/work/declare"
@@ -39,57 +39,60 @@ func flagsByGroup(subscriptions []subscription) (map[string]map[string]string, e
 	return groups, nil
 }
 
-// createGroups creates the missing groups for which a process has stated rules or retries. It waits for a broker that is
-// down until ctx ends. An error means that a restart of the process would not help.
-func (r *runner) createGroups(ctx context.Context, subscriptions []subscription) error {
-	groups, err := flagsByGroup(subscriptions)
+// prepareGroups creates or changes the groups for which a process has stated rules, retries or timeouts. It waits for a
+// broker that is down until ctx ends. An error means that a restart of the process would not help.
+func (r *runner) prepareGroups(ctx context.Context, subscriptions []subscription) error {
+	groups, err := r.groupsOf(subscriptions)
 	if err != nil {
 		return err
 	}
-	retries := map[string]int{}
-	for _, s := range subscriptions {
-		for tag, n := range s.Retries {
-			if n < 0 || n > declare.MaxRetries {
-				return fmt.Errorf("group %s: the tag %.40q has %d retries, but must have 0 to %d", s.Group, tag, n, declare.MaxRetries)
-			}
-			retries[s.Group] = max(retries[s.Group], n)
-		}
-		if retries[s.Group] > 0 && groups[s.Group] == nil {
-			groups[s.Group] = map[string]string{}
-		}
-	}
-	type rules struct{ stated, all client.GroupRules }
-	parsed := map[string]rules{}
-	for group, flags := range groups {
-		stated, all, err := r.ParseRules(flags)
-		if err != nil {
-			return fmt.Errorf("group %s: %w", group, err)
-		}
-		if stated.MaxFailures == 0 {
-			declare.AllowRetries(&all, retries[group])
-		}
-		parsed[group] = rules{stated, all}
-		if profile, ok := flags["profile"]; ok {
-			r.profiles.Store(group, profile)
-		}
-	}
-	for group, rules := range parsed {
-		current, err := declare.Group(ctx, r.client, r.Logger, group, rules.all)
+	for _, g := range groups {
+		current, err := g.Apply(ctx, r.client, r.Logger)
 		if ctx.Err() != nil {
 			return nil
 		}
-		if len(groups[group]) == 0 && errors.Is(err, client.ErrNotAllowed) {
-			continue // a user who may not look at the group may still consume from it
-		}
 		if err != nil {
-			return fmt.Errorf("cannot create group %s with the stated rules: %w", group, err)
+			return fmt.Errorf("cannot set up group %s with the stated rules: %w", g.Name, err)
 		}
-		r.warnAboutDifferences(group, rules.stated, current)
-		if _, warned := r.ruleWarnings.LoadOrStore(group+" retries", true); !warned {
-			declare.WarnAboutRetries(r.Logger, group, current, retries[group])
+		r.warnAboutDifferences(g.Name, g.Stated, current)
+		if _, warned := r.ruleWarnings.LoadOrStore(g.Name+" limits", true); !warned {
+			g.WarnAboutLimits(r.Logger, current)
 		}
 	}
 	return nil
+}
+
+// groupsOf returns what the subscriptions say about their groups, by name. It omits the groups of which they say nothing.
+func (r *runner) groupsOf(subscriptions []subscription) (map[string]declare.Group, error) {
+	flags, err := flagsByGroup(subscriptions)
+	if err != nil {
+		return nil, err
+	}
+	groups := map[string]declare.Group{}
+	for _, s := range subscriptions {
+		g := groups[s.Group]
+		for tag, n := range s.Retries {
+			if n < 0 || n > declare.MaxRetries {
+				return nil, fmt.Errorf("group %s: the tag %.40q has %d retries, but must have 0 to %d", s.Group, tag, n, declare.MaxRetries)
+			}
+			g.Retries = max(g.Retries, n)
+		}
+		for _, ms := range s.TimeoutsMs {
+			g.Timeout = max(g.Timeout, time.Duration(ms)*time.Millisecond)
+		}
+		if g == (declare.Group{}) && flags[s.Group] == nil {
+			continue
+		}
+		if g.Stated, g.All, err = r.ParseRules(flags[s.Group]); err != nil {
+			return nil, fmt.Errorf("group %s: %w", s.Group, err)
+		}
+		if profile, ok := flags[s.Group]["profile"]; ok {
+			r.profiles.Store(s.Group, profile)
+		}
+		g.Name = s.Group
+		groups[s.Group] = g
+	}
+	return groups, nil
 }
 
 // warnAboutDifferences logs each stated rule that the group does not have.

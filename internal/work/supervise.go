@@ -90,7 +90,7 @@ func (r *runner) runPersistent(index int) lifetime {
 		readyAt := time.Now()
 		err := r.prepareTopics(usable, ready.subscriptions)
 		if err == nil {
-			err = r.createGroups(usable, ready.subscriptions)
+			err = r.prepareGroups(usable, ready.subscriptions)
 		}
 		if err == nil {
 			err = r.putSchedules(usable, ready)

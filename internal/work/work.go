@@ -23,6 +23,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/work/attempt"
+	"github.com/leasemq/leasemq/internal/work/declare"
 )
 
 // Options configure Run.
@@ -73,6 +74,7 @@ type subscription struct {
 	Priorities  bool               `json:"priorities"`
 	Retries     map[string]int     `json:"retries"` // by the tag of a message
 	Tasks       []string           `json:"tasks"`   // all tags that the process can run
+	Program     string             `json:"program"` // see declare.Schedule
 	UniqueForMs int64              `json:"unique_for_ms"`
 	UniqueUntil client.UniqueUntil `json:"unique_until"`
 	// StrictUnique ends the run if the topic's keys give less protection than the two fields above ask for.
@@ -193,7 +195,7 @@ func (r *runner) consume(ctx context.Context, s subscription, drain <-chan struc
 	r.mu.Unlock()
 	o := r.Consumer
 	o.Workers, o.Priorities, o.Drain, o.Logger = s.Concurrency, s.Priorities, drain, r.Logger
-	o.Tasks = s.declared
+	o.Tasks, o.Program = s.declared, declare.ProgramMark(s.Program)
 	if stated, ok := r.profiles.Load(s.Group); ok {
 		o.Profile = stated.(string)
 	}

@@ -3,7 +3,7 @@
 import re
 
 import pytest
-from conftest import PATIENCE
+from conftest import PATIENCE, wait_for
 
 import leasemq
 from leasemq import _rules
@@ -45,3 +45,33 @@ def test_the_durations_are_those_of_the_binary(broker):
         *_rules.DURATIONS,
         "timeout",
     }
+
+
+def test_an_existing_group_gets_a_stricter_rule_once_and_none_that_ends_jobs(project, broker):
+    project.write('app.handler("t", group="g")(print)')
+    project.drain()
+    project.write('app.handler("t", group="g", ordered=True, max_rate="30/m", max_failures=1, max_total="1m")(print)')
+    project.drain()
+    broker.run("group", "create", "h", "--profile", "jobs", "--ordered", "--max-rate", "30/m")
+    assert project.rules("g") == project.rules("h")
+    assert "--ordered --max-rate 30 --rate-per 1m (stated by a worker)" in broker.run("actions")
+
+    broker.run("group", "update", "g", "--ordered=false")
+    project.drain()
+    assert not project.rules("g")["ordered"]
+
+
+def test_a_new_group_has_room_for_the_timeout_of_a_task(project, broker):
+    project.write('app.task(name="train", timeout="48h")(lambda: None)')
+    project.drain()
+    broker.run("group", "create", "h", "--profile", "jobs", "--max-total", "48h1m")
+    assert project.rules("tasks") == project.rules("h")
+
+
+def test_a_schedule_ends_when_its_task_no_longer_has_it(project, broker):
+    project.write('app.task(name="cleanup", every="1h")(lambda: None)')
+    project.drain()
+    assert "cleanup" in broker.run("schedule", "list")
+    project.write('app.task(name="cleanup")(lambda: None)')
+    project.start()
+    wait_for(lambda: "cleanup" not in broker.run("schedule", "list"), "the end of the schedule")

@@ -134,7 +134,7 @@ func describeAction(x *actionlog.Entry, code protocol.Opcode, asked any) {
 			}
 			return
 		}
-		x.Details = ruleOptions(&r.Rules)
+		x.Details = r.Rules.Flags()
 	case *protocol.SetKeyLimitRequest:
 		x.Group, x.Names, x.Details = r.Group, r.Key, keyOptions(r)
 	case *protocol.ChangeLeaseRequest:
@@ -375,38 +375,4 @@ func topicRuleOptions(values []protocol.TopicRuleValue) string {
 		}
 	}
 	return strings.Join(list, " ")
-}
-
-// ruleOptions formats the group rules that are set in r as flags of "leasemq group".
-func ruleOptions(r *protocol.GroupRules) string {
-	var list []string
-	for i := range protocol.Rules {
-		x := &protocol.Rules[i]
-		switch gone, takesAway := strings.CutPrefix(x.Name, "un"); {
-		case x.Get(r) == 0:
-		case x.Unit == protocol.Switch && x.Flag != "":
-			list = append(list, "--"+x.Flag)
-		case x.Unit == protocol.Switch && takesAway:
-			list = append(list, "--"+gone+"=false")
-		case x.Flag != "":
-			list = append(list, "--"+x.Flag+" "+optionValue(x, x.Get(r)))
-		}
-	}
-	return strings.Join(list, " ")
-}
-
-func optionValue(x *protocol.Rule, value uint64) string {
-	switch {
-	case x.Unit == protocol.Moment:
-		return x.Text(value)
-	case value == x.Zero && x.Unit == protocol.Word:
-		return x.Words[0]
-	case value == x.Zero && value != x.Unlimited:
-		return "0"
-	case value == x.Unlimited && x.Unit == protocol.Milliseconds:
-		return "forever"
-	case value == x.Unlimited && x.Unit == protocol.Count:
-		return "-1"
-	}
-	return x.Text(value)
 }

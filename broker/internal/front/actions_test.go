@@ -14,7 +14,7 @@ func TestRulesAsOptions(t *testing.T) {
 		"--ordered=false --assigned=false":   {Unordered: true, Unassigned: true},
 		"--max-failures 5 --on-stalled mark": {MaxFailures: 5, OnStalled: protocol.OnStalledMarkAgain},
 	} {
-		if got := ruleOptions(&r); got != want {
+		if got := r.Flags(); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}

@@ -171,6 +171,8 @@ func rights() map[protocol.Opcode]func(*leader.Request) request.Right {
 		protocol.OpCreateGroup: manageRules,
 		protocol.OpUpdateGroup: manageRules,
 		protocol.OpDeleteGroup: manageGroup,
+		// The handler also checks the right to manage the group, if it changes a rule.
+		protocol.OpStateRules: named(consume, group, func(r *protocol.GroupRequest) string { return r.Name }),
 
 		protocol.OpResetGroup: func(o *leader.Request) request.Right {
 			r := o.Args.(*protocol.ResetGroupRequest)

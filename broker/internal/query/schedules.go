@@ -1,8 +1,6 @@
 package query
 
 import (
-	"slices"
-
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/broker/internal/tasks"
@@ -68,7 +66,7 @@ func (qs *Queries) listSchedules(o *request.Request, r *protocol.ListSchedulesRe
 // lastRun describes the newest job of a schedule, in the groups that the user may look at.
 func (qs *Queries) lastRun(o *request.Request, name string, s *state.Schedule) (worst protocol.ScheduleRun) {
 	tag, nowMs := codec.Tag(s.Message), qs.NowMs()
-	ofTask, omitted, declared := name == string(tag) || hasProgram(s.Message), false, false
+	ofTask, omitted, declared := name == string(tag) || codec.Program(s.Message) != "", false, false
 	for _, slot := range qs.State.Leases.SubsOf(s.Topic) {
 		g, _ := qs.State.Sessions.GroupByID(qs.State.Leases.At(slot).Group)
 		if !request.MaySee(o.User, protocol.NamesOfGroups, qs.State.Sessions.GroupName(g.ID)) ||
@@ -100,13 +98,6 @@ func (qs *Queries) lastRun(o *request.Request, name string, s *state.Schedule) (
 	}
 	worst.Undeclared = omitted && !declared
 	return worst
-}
-
-// hasProgram reports whether a worker has marked the message of a schedule as that of a task.
-func hasProgram(payload []byte) bool {
-	var v codec.View
-	return v.Parse(payload) == nil &&
-		slices.ContainsFunc(v.Message().Properties, func(p codec.Property) bool { return p.Name == codec.PropertyProgram })
 }
 
 // severityOf ranks the state of a job by how much it should worry an operator.

@@ -72,6 +72,3 @@ func NoteKeyRule(m *Mux, topic string, rule declare.KeyRule) {
 func Keys(mux interface{ info() *Mux }, topic string) declare.Keys {
 	return declare.Keys{Topic: topic, Rules: mux.info().keyRules[topic]}
 }
-
-// DefaultProfile has the rules of the groups that a Mux creates.
-const DefaultProfile = "jobs"

@@ -329,7 +329,7 @@ func (q *Queue) maxFailures(topic string) int {
 	if !ok {
 		return 0
 	}
-	profile, _ := protocol.ProfileNamed(taskinfo.DefaultProfile)
+	profile, _ := protocol.ProfileNamed(protocol.WorkerProfile)
 	rules := profile.Complete(client.GroupRules{})
 	declare.AllowRetries(&rules, retries)
 	return int(rules.MaxFailures)

@@ -48,7 +48,7 @@ export interface Subscription {
   group: string;
   /** The number of jobs that this process handles at the same time. The default is 1. */
   concurrency?: number;
-  /** The flags of `leasemq group create` for a missing group, such as `{ "max-failures": 3 }`. */
+  /** The flags of `leasemq group create` for the group, such as `{ "max-failures": 3 }`. */
   rules?: Record<string, string | number | boolean>;
   /** Limits the retries of jobs by their tag, from 0 to 253. With `{ welcome: 2 }`, such a job is dead at its third failure. */
   retries?: Record<string, number>;

@@ -430,6 +430,10 @@ func (d *describer) others(l *Line, rec codec.StateRecord) {
 	case *codec.SessionOwner:
 		d.session(l, r.Session)
 		fmt.Fprintf(&t, "registered by user %d", r.User)
+	case *codec.StatedRules:
+		l.Group = d.names.group(r.Group)
+		d.touched.groups = append(d.touched.groups, r.Group)
+		fmt.Fprintf(&t, "%d values that workers have stated", len(r.Rules))
 	case *codec.KeyLimit:
 		l.Group = d.names.group(r.Group)
 		d.touched.groups = append(d.touched.groups, r.Group)

@@ -2,6 +2,7 @@
 package declare
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,26 +11,58 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Group creates a missing group with the given rules, and returns the rules that the group has. It waits for a
-// broker that is down until ctx ends. Any error other than that of ctx is a final refusal.
-func Group(ctx context.Context, c *client.Client, log *slog.Logger, group string, rules client.GroupRules) (client.GroupRules, error) {
-	var current client.GroupRules
-	err := untilAnswered(ctx, log.With("group", group), "cannot create a group; retrying", func() (err error) {
+// Group is what a worker's code says about the rules of its group.
+type Group struct {
+	Name string
+	// Stated has the rules that the code sets one by one, and All also those of its profile.
+	Stated, All client.GroupRules
+	// Retries and Timeout are the largest of the worker's tasks.
+	Retries int
+	Timeout time.Duration
+}
+
+// timeoutMargin is the time beyond a task's timeout that an attempt may need, to wait for a handler and to stop.
+const timeoutMargin = time.Minute
+
+// Apply creates the group if it is missing, and otherwise has the broker apply the stated rules that are stricter. It
+// returns the rules that the group then has. It waits for a broker that is down until ctx ends. Any error other than that
+// of ctx is a final refusal.
+func (g Group) Apply(ctx context.Context, c *client.Client, log *slog.Logger) (current client.GroupRules, err error) {
+	if g.Stated.MaxFailures == 0 {
+		AllowRetries(&g.All, g.Retries)
+	}
+	stated := g.Stated
+	stated.MaxTotalMs = 0 // only a timeout changes this limit of an existing group
+	if limit := g.All.MaxTotalMs; g.Stated.MaxTotalMs == 0 && limit != 0 && uint64(g.Timeout.Milliseconds()) > limit {
+		stated.MaxTotalMs = uint64((g.Timeout + timeoutMargin).Milliseconds())
+		g.All.MaxTotalMs, g.All.MaxRenewals = stated.MaxTotalMs, cmp.Or(g.Stated.MaxRenewals, protocol.UnlimitedRenewals)
+	}
+	err = untilAnswered(ctx, log.With("group", g.Name), "cannot create a group; retrying", func() error {
 		// It looks first, because a user who may only consume is not allowed to send CREATE_GROUP.
-		if current, err = c.GroupRules(ctx, group); !errors.Is(err, client.ErrGroupNotFound) {
+		_, err := c.GroupRules(ctx, g.Name)
+		if errors.Is(err, client.ErrGroupNotFound) {
+			err = c.CreateGroup(ctx, g.Name, g.All)
+		}
+		if err != nil && !errors.Is(err, client.ErrExists) {
 			return err
 		}
-		err = c.CreateGroup(ctx, group, rules)
-		if err == nil || errors.Is(err, client.ErrExists) {
-			current, err = c.GroupRules(ctx, group)
+		if stated != (client.GroupRules{}) {
+			err := roundTrip(ctx, c, protocol.OpStateRules, &protocol.GroupRequest{Name: g.Name, Rules: stated}, nil)
+			if err != nil && !errors.Is(err, client.ErrUnsupported) {
+				return err
+			}
 		}
+		current, err = c.GroupRules(ctx, g.Name)
 		return err
 	})
 	return current, err
 }
+
+var roundTrip = clienthook.RoundTrip.(func(context.Context, *client.Client, protocol.Opcode, protocol.Body, protocol.Body) error)
 
 // MaxRetries is the most retries that a task can ask for, because a group's limit on failures is at most 254.
 const MaxRetries = 253
@@ -41,12 +74,17 @@ func AllowRetries(rules *client.GroupRules, retries int) {
 	}
 }
 
-// WarnAboutRetries logs if the current rules of a group end a job before its last retry.
-func WarnAboutRetries(log *slog.Logger, group string, current client.GroupRules, retries int) {
-	if int(current.MaxFailures) <= retries {
-		log.Warn("the group allows fewer retries than a task asks for", "group", group, "retries", retries,
+// WarnAboutLimits logs if the current rules of the group end a job before its last retry, or an attempt before its timeout.
+func (g Group) WarnAboutLimits(log *slog.Logger, current client.GroupRules) {
+	if int(current.MaxFailures) <= g.Retries {
+		log.Warn("the group allows fewer retries than a task asks for", "group", g.Name, "retries", g.Retries,
 			"max_failures", current.MaxFailures,
-			"hint", fmt.Sprintf("run leasemq group update %s --max-failures %d", group, retries+1))
+			"hint", fmt.Sprintf("run leasemq group update %s --max-failures %d", g.Name, g.Retries+1))
+	}
+	if limit := current.MaxTotalMs; limit != 0 && limit < uint64(g.Timeout.Milliseconds()) {
+		log.Warn("the group ends an attempt before the timeout of a task", "group", g.Name, "timeout", g.Timeout,
+			"max_total", protocol.TextOfMs(limit),
+			"hint", fmt.Sprintf("run leasemq group update %s --max-total %v", g.Name, g.Timeout+timeoutMargin))
 	}
 }
 

@@ -97,7 +97,7 @@ func (p *placer) put(ctx context.Context, s *Schedule) (name string, result clie
 	}
 	wanted, old := s.Schedule, p.named(s.Name)
 	if s.Program != "" {
-		mark := client.Property{Name: codec.PropertyProgram, Value: shortHash(s.Program)}
+		mark := client.Property{Name: codec.PropertyProgram, Value: ProgramMark(s.Program)}
 		wanted.Message.Properties = append(slices.Clip(wanted.Message.Properties), mark)
 		if old, err = p.findOwn(ctx, s); err != nil {
 			return "", result, err
@@ -140,7 +140,7 @@ func (p *placer) findOwn(ctx context.Context, s *Schedule) (own *client.Schedule
 			elsewhere = append(elsewhere, x)
 		case own == nil:
 			own = x
-		default: // a worker of version 0.5 always puts the task's own name
+		default:
 			p.log.Warn("the task has a second schedule on its topic, so it runs twice", "other", x.Name,
 				"hint", "run leasemq schedule delete "+x.Name)
 		}
@@ -166,7 +166,7 @@ func (p *placer) hasLeft(ctx context.Context, s *Schedule, x *client.ScheduleInf
 	if slices.Contains(s.ProgramTopics, topic) { // programs do not share topics
 		return true, nil
 	}
-	if program := programOf(x); program != "" && program != shortHash(s.Program) {
+	if program := programOf(x); program != "" && program != ProgramMark(s.Program) {
 		return false, nil
 	}
 	// One program can be deployed twice with different topics, so the schedule stays with any workers of its topic.
@@ -190,6 +190,14 @@ func (p *placer) nameWithTopic(s *Schedule) string {
 		name = name[:min(len(name), protocol.MaxNameBytes-len(suffix))] + suffix
 	}
 	return name
+}
+
+// ProgramMark returns the value that marks the schedules of a program's tasks. It is empty if program is.
+func ProgramMark(program string) string {
+	if program == "" {
+		return ""
+	}
+	return shortHash(program)
 }
 
 // programOf returns the mark of a task's schedule. It is empty for other schedules, and for those of version 0.5.

@@ -354,8 +354,8 @@ class App(Sender, _TaskDecorators):
         value that cannot be encoded or exceeds 256 KiB is discarded, and the job is still done. With ``steps=True``,
         the function can use leasemq.step.
 
-        ``rules`` apply if the worker creates the group. They are the flags of ``leasemq group create``, as in
-        ``max_failures=3`` or ``max_total="10m"``. A group that exists keeps its rules.
+        ``rules`` are the flags of ``leasemq group create``, as in ``ordered=True`` or ``max_failures=3``. A new group
+        gets all of them. An existing group gets an order, a rate or a limit per key that is stricter than its own.
         """
         return self._subscribe(topic, group, concurrency, rules, None, result, check_switch("steps", steps))
 

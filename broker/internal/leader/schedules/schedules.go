@@ -29,7 +29,9 @@ type Schedules struct {
 	sender     *send.Sender
 	topicToUse send.TopicSource
 
-	plans map[string]*plan // by name; only Pass uses it
+	// Only Pass uses these maps, whose keys are the names of schedules.
+	plans   map[string]*plan
+	dropped map[string]droppedSchedule
 
 	sent, skipped, missed atomic.Uint64 // ticks
 	overdueMs             atomic.Int64  // see the metric schedule_overdue_ms
@@ -42,11 +44,14 @@ type plan struct {
 	nextMs int64
 	err    error // why there is no next tick
 	warned bool  // a warning about this version was logged
+
+	program  string // that has put the schedule for one of its tasks, or empty
+	dropAtMs int64  // the lease clock at which the schedule is dropped; 0 while its program may still have it
 }
 
 // New returns the schedules of a node, with the loop stopped. topicToUse finds or creates the topic of a request.
 func New(nd *node.Node, sender *send.Sender, topicToUse send.TopicSource) *Schedules {
-	return &Schedules{Node: nd, sender: sender, topicToUse: topicToUse, plans: map[string]*plan{}}
+	return &Schedules{Node: nd, sender: sender, topicToUse: topicToUse, plans: map[string]*plan{}, dropped: map[string]droppedSchedule{}}
 }
 
 // Start starts the loop.
@@ -67,6 +72,7 @@ const busyPause = 20 * time.Millisecond
 // Pass sends all due ticks and returns the time until the next pass. It takes the lock. Passes run at every whole
 // second of the wall clock, where all ticks lie, so a clock that jumps is noticed within a second.
 func (sc *Schedules) Pass(run background.Run) time.Duration {
+	sc.restoreDeclared()
 	all := new(state.Schedules)
 	sc.Hold(func(*journal.Tx) { all = sc.State.Schedules.Copy() })
 	maps.DeleteFunc(sc.plans, func(name string, _ *plan) bool { return all.Named(name) == nil })
@@ -75,10 +81,13 @@ func (sc *Schedules) Pass(run background.Run) time.Duration {
 		if !run.Current() || sc.Stopping() {
 			break
 		}
-		if s.Paused {
+		if s.Paused { // it is not dropped either, so that a rollback finds it paused
 			continue
 		}
 		p := sc.planFor(name, s)
+		if sc.dropUndeclared(name, p) {
+			continue
+		}
 		var err error
 		switch {
 		case p.err != nil:
@@ -101,7 +110,7 @@ func (sc *Schedules) Pass(run background.Run) time.Duration {
 		}
 	}
 	sc.overdueMs.Store(overdueMs)
-	if all.Len() == 0 {
+	if all.Len() == 0 && len(sc.dropped) == 0 {
 		return background.Never
 	}
 	nextSecond := time.UnixMilli(nowMs).Truncate(time.Second).Add(time.Second)
@@ -113,7 +122,7 @@ func (sc *Schedules) planFor(name string, s *state.Schedule) *plan {
 	if p != nil && p.of == s {
 		return p
 	}
-	p = &plan{of: s}
+	p = &plan{of: s, program: codec.Program(s.Message)}
 	if p.times, p.err = timetable.New(string(s.Cron), string(s.Zone), s.EveryMs); p.err == nil {
 		if p.nextMs = p.times.Next(s.AfterMs()); p.nextMs == 0 {
 			p.err = errors.New("it has no further tick")

@@ -135,6 +135,7 @@ class _Worker:
         subscriptions = self._subscriptions.values()
         entries = [
             {"topic": s.topic, "group": s.group, "concurrency": s.max_jobs, "rules": s.rules}
+            | {"program": self._registry.program}
             | {"steps": s.has_steps or [name for name, task in s.tasks.items() if task.has_steps]}
             | ({"priorities": True, "retries": s.retries, "timeouts_ms": s.timeouts_ms} if s.tasks else {})
             | ({"tasks": list(s.tasks), "unique_for_ms": self._registry.unique_for_ms(s.topic)} if s.tasks else {})

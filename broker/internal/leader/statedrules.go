@@ -1,0 +1,130 @@
+package leader
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/heartbeat"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// A worker states the rules that its code relies on, whenever it starts. The group applies each stated value at most
+// once, so an operator's later change survives the next start, and two versions of a worker do not take turns.
+
+// statable is a rule that a worker can apply to an existing group. No such change ends or deletes a job.
+type statable struct {
+	number uint8
+	// value returns what is remembered of the stated rules. It is 0 if they do not have this rule.
+	value func(stated *protocol.GroupRules) uint64
+	// apply adds the rule to update, unless the current rules already satisfy it.
+	apply func(update, stated, current *protocol.GroupRules)
+}
+
+var statables = []statable{
+	// A task's timeout only ever raises this limit.
+	newStatable("max-total", func(update, stated, current *protocol.GroupRules) {
+		if current.MaxTotalMs != 0 && stated.MaxTotalMs > current.MaxTotalMs {
+			update.MaxTotalMs = stated.MaxTotalMs
+		}
+	}),
+	newStatable("ordered", func(update, _, current *protocol.GroupRules) {
+		if !current.Ordered { // order is stricter than fairness, and excludes it
+			update.Ordered, update.Unfair = true, current.Fair
+		}
+	}),
+	newStatable("fair", func(update, _, current *protocol.GroupRules) { update.Fair = !current.Fair && !current.Ordered }),
+	newStatable("on-dead", func(update, stated, current *protocol.GroupRules) {
+		if stated.OnDead != current.OnDead {
+			update.OnDead = stated.OnDead
+		}
+	}),
+	lowerLimit("max-in-flight"),
+	lowerLimit("max-per-key"),
+	lowerLimit("max-key-rate"),
+	{
+		number: ruleWithFlag("max-rate").Number,
+		value: func(stated *protocol.GroupRules) uint64 {
+			if stated.MaxRate == 0 {
+				return 0
+			}
+			return uint64(stated.MaxRate)<<32 | uint64(stated.RatePerMs)
+		},
+		apply: func(update, stated, current *protocol.GroupRules) {
+			if current.MaxRate == 0 || uint64(stated.MaxRate)*uint64(current.RatePerMs) < uint64(current.MaxRate)*uint64(stated.RatePerMs) {
+				update.MaxRate, update.RatePerMs = stated.MaxRate, stated.RatePerMs
+			}
+		},
+	},
+}
+
+func ruleWithFlag(flag string) *protocol.Rule {
+	return &protocol.Rules[slices.IndexFunc(protocol.Rules, func(x protocol.Rule) bool { return x.Flag == flag })]
+}
+
+func newStatable(flag string, apply func(update, stated, current *protocol.GroupRules)) statable {
+	rule := ruleWithFlag(flag)
+	return statable{rule.Number, rule.Get, apply}
+}
+
+// lowerLimit returns a rule that is applied if the group has no limit or a higher one.
+func lowerLimit(flag string) statable {
+	rule := ruleWithFlag(flag)
+	return newStatable(flag, func(update, stated, current *protocol.GroupRules) {
+		if has := rule.Get(current); has == 0 || rule.Get(stated) < has {
+			rule.Set(update, rule.Get(stated))
+		}
+	})
+}
+
+// newlyStated returns the stated values that a group has not seen before, and the update that they cause.
+func newlyStated(stated, current protocol.GroupRules, seen []codec.Rule) (values []codec.Rule, update protocol.GroupRules) {
+	stated.RatePerMs = cmp.Or(stated.RatePerMs, uint32(ruleWithFlag("rate-per").Default))
+	stated = stated.Merge(protocol.GroupRules{}) // drops the values that remove a limit
+	for _, x := range statables {
+		value := codec.Rule{Number: x.number, InForce: true, Value: x.value(&stated)}
+		if value.Value != 0 && !slices.Contains(seen, value) {
+			values = append(values, value)
+			x.apply(&update, &stated, &current)
+		}
+	}
+	return values, update
+}
+
+// stateRules serves STATE_RULES. It is an action only if it changes the group's rules.
+func (ad *admin) stateRules(o *request.Request, r *protocol.GroupRequest) {
+	action := o.Action
+	o.Action = nil
+	if ad.Journal.Format() < codec.StatedRulesFormat {
+		o.Refuse(protocol.Unsupported, 0, "the cluster applies stated rules once all of its nodes are upgraded")
+		return
+	}
+	g, ok := ad.Group(o, r.Name)
+	if !ok || g.Rules.Assigned { // the worker's first pop reports that conflict
+		return
+	}
+	seen := ad.State.Sessions.Stated(g.ID)
+	values, update := newlyStated(r.Rules, g.Rules.GroupRules, seen)
+	if len(values) == 0 || o.Refused(ad.Tx.Admit(node.NewState(node.SmallRecordBytes))) {
+		return
+	}
+	if update != (protocol.GroupRules{}) {
+		if o.Action = action; action != nil {
+			action.Details = update.Flags() + " (stated by a worker)"
+		}
+		if right := (request.Right{Action: protocol.MayManage, Of: protocol.NamesOfGroups, Name: r.Name}); !right.HeldBy(o.User) {
+			o.Refuse(protocol.NotAllowed, 0, fmt.Sprintf("the worker states a rule that its group lacks, and %s to apply it: "+
+				"run leasemq group update %s %s", right.LackedBy(o.User), r.Name, update.Flags()))
+			return
+		}
+		if ad.updateGroup(o, &protocol.GroupRequest{Name: r.Name, Rules: update}); o.Status != protocol.OK {
+			return
+		}
+	}
+	// After a crash between the two records, the next request finds the rules in force, and only remembers them.
+	all := slices.Concat(seen, values)
+	ad.Tx.Append(&codec.StatedRules{Group: g.ID, Rules: all[max(len(all)-heartbeat.MaxStated, 0):]})
+}

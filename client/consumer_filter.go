@@ -1,0 +1,61 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// A pop skips the messages that its group's filter rejects, for good. A client therefore does not begin to pop with a
+// tag outside that filter. Once it has begun, it goes on, so that the filter can be narrowed before a deployment.
+
+// filterPollInterval is how often a waiting consumer looks at the filter.
+const filterPollInterval = 250 * time.Millisecond
+
+// checkFilter returns a FILTER_CONFLICT if tags go beyond the group's filter, unless the client has passed this check before.
+func (c *Client) checkFilter(ctx context.Context, group, topic string, tags []string) error {
+	if len(tags) == 0 {
+		return nil
+	}
+	key := fmt.Sprintf("%s %s %q", group, topic, tags)
+	if _, passed := c.checkedFilters.Load(key); passed {
+		return nil
+	}
+	distinct := slices.Compact(slices.Sorted(slices.Values(tags)))
+	matched, all, err := c.MatchFilter(ctx, group, topic, distinct...)
+	switch {
+	case errors.Is(err, ErrGroupNotFound), errors.Is(err, ErrTopicNotFound): // the first pop sets the filter
+	case errors.Is(err, ErrInvalid), errors.Is(err, ErrNotAllowed): // the request that follows says why
+		return nil
+	case err != nil:
+		return err
+	case all > 0 && len(matched) == all && len(distinct) > all: // the broker refuses tags that omit one of the filter
+		outside := slices.DeleteFunc(slices.Clone(distinct), func(tag string) bool { return slices.Contains(matched, tag) })
+		return &StatusError{Status: protocol.FilterConflict, Op: protocol.OpPop, Message: fmt.Sprintf(
+			"the filter of group %s lacks %q, so a pop would skip those messages for good: "+
+				"run leasemq group filter %[1]s --topic %[3]s --tag %s", group, outside, topic, strings.Join(distinct, ","))}
+	}
+	c.checkedFilters.Store(key, true)
+	return nil
+}
+
+// awaitFilter waits until the group's filter has all of the consumer's tags. It returns all other errors of checkFilter.
+func (k *Consumer) awaitFilter(ctx context.Context, log func(string, error)) error {
+	for first := true; ; first = false {
+		err := k.client.checkFilter(ctx, k.group, k.topic, k.opts.FilterTags)
+		if e, ok := errors.AsType[*StatusError](err); !ok || e.Status != protocol.FilterConflict {
+			return err
+		}
+		if first {
+			log("waiting for the group's tag filter to change; this consumer takes no job until then", err)
+		}
+		if !pause(ctx, filterPollInterval) {
+			return ctx.Err()
+		}
+	}
+}

@@ -1,0 +1,111 @@
+package task_test
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/task"
+)
+
+// withoutSchedule has the task of cleanupMux, without its schedule.
+func withoutSchedule(topic string) *task.Mux {
+	var mux task.Mux
+	task.Handle(&mux, task.New[task.None]("cleanup", task.Topic(topic)), doNothing)
+	return &mux
+}
+
+// startDeclaring runs a consumer of the topic a that declares the task "cleanup", and puts no schedule.
+func (b *testBroker) startDeclaring(program string, scheduled bool) (stop func()) {
+	ctx, cancel := context.WithCancel(b.t.Context())
+	ended := make(chan error)
+	o := client.ConsumerOptions{Program: program, Tasks: []client.DeclaredTask{{Name: "cleanup", Scheduled: scheduled}}}
+	go func() {
+		ended <- b.client.Consumer("a", "a", o).Run(ctx, func(context.Context, *client.Delivery) error { return nil })
+	}()
+	time.Sleep(2 * time.Second)
+	return func() {
+		cancel()
+		check(b.t, <-ended)
+	}
+}
+
+func (b *testBroker) wantSchedulesLater(want ...string) {
+	b.t.Helper()
+	time.Sleep(time.Minute)
+	b.wantSchedules(want...)
+}
+
+func TestARemovedScheduleIsDeletedAfterTheDeployAndReturnsWithARollback(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		stopOld := b.deploy(cleanupMux("a", nil))
+		stopNew := b.deploy(withoutSchedule("a"))
+		b.wantSchedulesLater("cleanup on a")
+		stopOld()
+		b.wantSchedulesLater()
+		var logged bool
+		for a, err := range b.client.Actions(t.Context(), client.ActionFilter{}) {
+			check(t, err)
+			logged = logged || a.Name == "schedule delete" && strings.HasPrefix(a.Details, "cleanup")
+		}
+		if !logged {
+			t.Error("the action log lacks the deletion")
+		}
+
+		b.deploy(cleanupMux("a", nil))
+		b.wantSchedulesLater("cleanup on a")
+		stopNew()
+		b.wantSchedulesLater("cleanup on a")
+	})
+}
+
+func TestAScheduleStaysWithoutProofThatItsProgramHasRemovedIt(t *testing.T) {
+	for name, run := range map[string]func(*testing.T, *testBroker){
+		"no worker":                    func(*testing.T, *testBroker) {},
+		"the task on another topic":    func(_ *testing.T, b *testBroker) { b.deploy(withoutSchedule("b")) },
+		"another program on the topic": func(t *testing.T, b *testBroker) { t.Cleanup(b.startDeclaring("another", false)) },
+		"a worker of 0.10":             func(t *testing.T, b *testBroker) { t.Cleanup(b.startDeclaring("", false)) },
+		"a worker that has yet to declare its tasks, as after a restart": func(t *testing.T, b *testBroker) {
+			_, err := b.client.Register(t.Context(), "a", client.RegisterOptions{})
+			check(t, err)
+			b.deploy(withoutSchedule("a"))
+		},
+		"a pause": func(t *testing.T, b *testBroker) {
+			_, err := b.client.PauseSchedule(t.Context(), "cleanup")
+			check(t, err)
+			b.deploy(withoutSchedule("a"))
+		},
+		"an operator's schedule": func(t *testing.T, b *testBroker) {
+			own := b.schedules()[0].Schedule
+			own.Message.Properties = nil
+			_, err := b.client.PutSchedule(t.Context(), own, client.PutScheduleOptions{})
+			check(t, err)
+			b.deploy(withoutSchedule("a"))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withBroker(t, func(t *testing.T, b *testBroker) {
+				b.deploy(cleanupMux("a", nil))()
+				run(t, b)
+				b.wantSchedulesLater("cleanup on a")
+			})
+		})
+	}
+}
+
+func TestAWorkerThatWasOnlyAwayGetsItsScheduleBack(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		b.deploy(cleanupMux("a", nil))()
+		before := b.schedules()[0].Schedule
+		b.deploy(withoutSchedule("a"))
+		b.wantSchedulesLater()
+		defer b.startDeclaring("", true)()
+		b.wantSchedulesLater("cleanup on a")
+		if got := b.schedules()[0].Schedule; got.Cron != before.Cron || !slices.Equal(got.Message.Properties, before.Message.Properties) {
+			t.Errorf("the schedule is %+v, want %+v", got, before)
+		}
+	})
+}
