@@ -45,6 +45,7 @@ func TestMixedDirectory(t *testing.T) {
 		r.writeKeyHolders(prefix + "holders")
 		r.writeReplacements(prefix + "replaced")
 		r.writeStatedRules(prefix + "stated")
+		r.writeUniqueRules(prefix + "tagged")
 		if prefix == "new-" {
 			r.writeFairGroupAndReset()
 			r.writeAnswered("answered", 7)

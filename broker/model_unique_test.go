@@ -91,7 +91,8 @@ func (d *lockstep) compareUniqueKeys() {
 			d.wantEqual("the message of "+key, first.ID, codec.MessageID(t.keys[key].MessageID))
 			taken := func(tag string, atMs int64) bool {
 				now := state.Now{DelayMs: atMs, LeaseMs: d.m.nowMs}
-				got := verdict == dedup.Duplicate && st.KeyTakenAt(slot, hash, first, codec.TagHash(tag), now)
+				v, _ := st.CheckKey(slot, hash, codec.TagHash(tag), st.WallMs, func() state.Now { return now })
+				got := verdict == dedup.Duplicate && v == state.KeyTaken
 				if want := d.m.keyTaken(topic, t.keys[key], tag, atMs); got != want {
 					d.fail("%s of %s is taken for tag %q at %d: %t, want %t", key, topic, tag, atMs, got, want)
 				}

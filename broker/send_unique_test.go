@@ -190,14 +190,16 @@ func TestUniqueKeyFollowsItsDelayedJob(t *testing.T) {
 	u.free("when it is done")
 }
 
-// The broker cannot follow a delayed job that is older than the rule, so it frees the key at the due time.
 func TestUniqueKeyOfADelayedJobFromBeforeTheRule(t *testing.T) {
 	u := newUniqueRig(t, protocol.UniqueUntilWindow, nil)
 	u.wantTaken("at first", false, after(3*time.Second, "old"))
 	u.c.ok(protocol.OpPutTopic, 0, putUniqueUntil("jobs", protocol.UniqueUntilEnded), nil)
 	u.taken("while it is delayed")
 	u.advance(4 * time.Second)
-	u.free("when it is due")
+	u.taken("when it is ready")
+	s := u.bind("g")
+	u.c.ack(s, u.lease(s))
+	u.free("when it has ended")
 }
 
 func TestUniqueKeyWithSeveralGroups(t *testing.T) {
@@ -277,11 +279,11 @@ func TestUniqueKeyInAnAssignedGroup(t *testing.T) {
 func TestUniqueKeyTimeIsTheUpperBound(t *testing.T) {
 	u := newUniqueRig(t, protocol.UniqueUntilEnded, nil)
 	u.c.ok(protocol.OpUpdateTopic, 0, &protocol.UpdateTopicRequest{Name: "jobs", UniqueKeyMs: 2000}, nil)
-	u.wantTaken("at first", false, after(3*time.Second, "first"))
+	u.wantTaken("at first", false, after(time.Second, "first"))
 	u.advance(2500 * time.Millisecond)
 	u.wantTaken("after the time", false, after(time.Hour, "second"))
 	u.advance(time.Second)
-	u.taken("when the job that had the key before is due")
+	u.taken("within the time of the second job")
 }
 
 func TestUniqueKeyIsReusedAtTheLimitOnKeys(t *testing.T) {

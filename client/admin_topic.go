@@ -24,7 +24,7 @@ type TopicOptions struct {
 	MaxAge   time.Duration
 	MaxBytes int64
 	// UniqueUntil lets the start or the end of a job free its unique key. Empty means UniqueUntilWindow, or no change
-	// in UpdateTopicWith. With the other values, the default of UniqueKeyFor is a day.
+	// in UpdateTopicWith. With the other values, a key has no time limit unless UniqueKeyFor is set.
 	UniqueUntil UniqueUntil
 	// Priorities makes the topic deliver messages by Message.Priority. Each of the three levels gets Queues queues, at
 	// most 341. Afterwards the number of queues cannot change, priorities cannot be turned off, and assigned groups
@@ -109,6 +109,39 @@ func (c *Client) putTopic(ctx context.Context, r *protocol.PutTopicRequest, o *T
 		return invalid(protocol.OpPutTopic, "invalid max age %v: must be whole milliseconds", o.MaxAge)
 	}
 	return c.admin(ctx, protocol.OpPutTopic, r.Validate(), r, nil)
+}
+
+// UniqueRule says how long a message with a tag holds its Message.UniqueKey. It has these fields:
+//
+//	Tag   string
+//	Until protocol.UniqueUntil
+//	ForMs uint32  the window; 0 means the topic's time with protocol.UniqueUntilWindow, and otherwise no limit
+type UniqueRule = protocol.UniqueRule
+
+// UniqueRules holds a topic's own rule in Topic, and those of its tags in Rules. Its method Of returns the rule for a tag.
+type UniqueRules = protocol.ListUniqueRulesAnswer
+
+// UniqueRules returns the rules for the unique keys of a topic. The error matches ErrUnsupported if the broker, or any node
+// of its cluster, is older than 0.11.
+func (c *Client) UniqueRules(ctx context.Context, topic string) (rules UniqueRules, err error) {
+	err = c.admin(ctx, protocol.OpListUniqueRules, protocol.CheckExistingName("topic", topic), &protocol.NameRequest{Name: topic}, &rules)
+	return rules, err
+}
+
+// SetUniqueRules stores rules for some tags of a topic, and removes those of the tags in removed. Workers do this for their
+// tasks when they start. It needs the right to manage the topic, and has the errors of UniqueRules.
+func (c *Client) SetUniqueRules(ctx context.Context, topic string, rules []UniqueRule, removed ...string) error {
+	for len(rules)+len(removed) > 0 {
+		r := protocol.PutUniqueRulesRequest{Topic: topic, Removed: removed[:min(len(removed), protocol.MaxPutUniqueRules)]}
+		if len(removed) == 0 { // removals go first, because they make room
+			r.Rules = rules[:min(len(rules), protocol.MaxPutUniqueRules)]
+		}
+		if err := c.admin(ctx, protocol.OpPutUniqueRules, r.Validate(), &r, nil); err != nil {
+			return err
+		}
+		rules, removed = rules[len(r.Rules):], removed[len(r.Removed):]
+	}
+	return nil
 }
 
 // PurgeTopic deletes all current messages of a topic and ends their leases. Running handlers are cancelled with

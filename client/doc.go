@@ -140,7 +140,7 @@
 // # Types by purpose
 //
 //   - Connections: [Client], [Options], [Login], [TLSError], [StatusError].
-//   - Messages: [Message], [MessageID], [Property], [Priority], [UniqueUntil], [StoredMessage].
+//   - Messages: [Message], [MessageID], [Property], [Priority], [UniqueUntil], [UniqueRule], [UniqueRules], [StoredMessage].
 //   - Sending: [Producer], [ProducerOptions], [Compression], [SendResult], [EncodedBatch], [Shards], [ShardedProducer].
 //   - Workers: [Handler], [BatchHandler], [Delivery], [WorkOption], [Consumer], [ConsumerOptions], [ConsumerStats],
 //     [DeclaredTask], [HungError], [HungHandler].

@@ -171,8 +171,8 @@ func (m *Message) allProperties() []Property {
 	})
 }
 
-// UniqueUntil says until when a topic drops messages that repeat a Message.UniqueKey. TopicOptions.UniqueKeyFor is the
-// upper bound in every case, and counts from the send.
+// UniqueUntil says until when a topic drops messages that repeat a Message.UniqueKey. A stated TopicOptions.UniqueKeyFor
+// is the upper bound, and counts from the send. A delayed job holds its key at least until it is due.
 //
 // If several groups read the topic, the key is free as soon as one of them has started or ended the job. If no group
 // reads it, the key is taken while the topic stores the job.

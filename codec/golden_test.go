@@ -204,6 +204,7 @@ func vectors() []vector {
 		stateVector("WALL_CLOCK", &WallClock{AheadMs: 0x0102030405060708, Boot: [16]byte{0xf0, 15: 0xff}, BootMs: 0x1112131415161718}),
 		stateVector("FORGET", &Forget{Chunks: 0x01020304}),
 		stateVector("ANSWERED", &Answered{Producer: 0x0102030405060708, Sequence: 0x1112131415161718}),
+		stateVector("UNIQUE_RULE", &UniqueRule{Topic: 1, Removed: true, Until: 2, ForMs: 3, Tag: []byte("mail")}),
 		stateVector("ATTEMPTS", &Attempts{
 			End: AttemptFailed, Print: 0x0102030405060708, Session: 0x1112131415161718, Consumer: []byte("host-3"), Error: []byte("no route"),
 			Messages: []Attempted{
@@ -310,6 +311,10 @@ func vectors() []vector {
 		}),
 		stateVector("STEPS_END", &StepsEnd{Jobs: []JobPlace{{1, 2, 3}}, Children: []ChildPlace{{4, 5, 6}}}),
 		stateVector("row KEY_RECORD", &KeyRecordRow{Number: 1, Position: 2, Size: 3, Pinned: true}),
+		stateVector("row KEY_CLASS", &KeyClassRow{Topic: 1, Class: 2}),
+		stateVector("row TAKEN_KEY", &TakenKeyRow{
+			Holder: KeyHolderRow{1, [2]uint64{2, 3}, 4, StoredPlace{5, 6, 7, 8}}, TagHash: 9, Deadline: StartDeadline{FromMs: 10, WithinMs: 11, Calendar: true},
+		}),
 		stateVector("STEPS_EXPIRE", &StepsExpire{UntilMs: 1}),
 		stateVector("RESET that keeps suspended jobs", &Reset{Sub: 1, Queues: []NewStart{{2, 3}}, KeepSuspended: true}),
 		stateVector("row FLAGGED_STEP", &FlaggedStepRow{StepRow: StepRow{Kind: 3, Hash: 2, Position: 3}, Flags: 4, SignalHash: 6}),

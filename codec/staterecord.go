@@ -73,6 +73,8 @@ func NewStateRecord(t Type) StateRecord {
 		return new(WallClock)
 	case TypeForget:
 		return new(Forget)
+	case TypeUniqueRule:
+		return new(UniqueRule)
 	case TypeAnswered:
 		return new(Answered)
 	case TypeGrant:

@@ -2806,6 +2806,38 @@ func (m *ListTopicsAnswer) Decode(b []byte) error {
 }
 
 // Append appends the encoded body to dst.
+func (m *ListUniqueRulesAnswer) Append(dst []byte) []byte {
+	dst = appendU64(dst, uint64(m.Topic.Until))
+	dst = appendU32(dst, m.Topic.ForMs)
+	dst = appendShort(dst, m.Topic.Tag)
+	dst = appendCount(dst, len(m.Rules))
+	for i := range m.Rules {
+		x := &m.Rules[i]
+		dst = appendU64(dst, uint64(x.Until))
+		dst = appendU32(dst, x.ForMs)
+		dst = appendShort(dst, x.Tag)
+	}
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *ListUniqueRulesAnswer) Decode(b []byte) error {
+	r := reader{b: b, body: "LIST_UNIQUE_RULES answer"}
+	m.Topic.Until = UniqueUntil(r.u64("until"))
+	m.Topic.ForMs = r.u32("for ms")
+	r.text("tag", MaxFieldBytes, &m.Topic.Tag)
+	m.Rules = resize(m.Rules, r.count("rules", 13, MaxTopicUniqueRules))
+	for i := range m.Rules {
+		r.entry("rules", i)
+		x := &m.Rules[i]
+		x.Until = UniqueUntil(r.u64("until"))
+		x.ForMs = r.u32("for ms")
+		r.text("tag", MaxFieldBytes, &x.Tag)
+	}
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
 func (m *ListUsersAnswer) Append(dst []byte) []byte {
 	dst = appendCount(dst, len(m.Rows))
 	for i := range m.Rows {
@@ -3313,6 +3345,44 @@ func (m *PutTopicRequest) Decode(b []byte) error {
 		x := &m.Rules[i]
 		x.Number = r.u8("number")
 		x.Value = r.u64("value")
+	}
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
+func (m *PutUniqueRulesRequest) Append(dst []byte) []byte {
+	dst = appendShort(dst, m.Topic)
+	dst = appendCount(dst, len(m.Rules))
+	for i := range m.Rules {
+		x := &m.Rules[i]
+		dst = appendU64(dst, uint64(x.Until))
+		dst = appendU32(dst, x.ForMs)
+		dst = appendShort(dst, x.Tag)
+	}
+	dst = appendCount(dst, len(m.Removed))
+	for i := range m.Removed {
+		dst = appendShort(dst, m.Removed[i])
+	}
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *PutUniqueRulesRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "PUT_UNIQUE_RULES request"}
+	r.text("topic", MaxWireNameBytes, &m.Topic)
+	m.Rules = resize(m.Rules, r.count("rules", 13, MaxPutUniqueRules))
+	for i := range m.Rules {
+		r.entry("rules", i)
+		x := &m.Rules[i]
+		x.Until = UniqueUntil(r.u64("until"))
+		x.ForMs = r.u32("for ms")
+		r.text("tag", MaxFieldBytes, &x.Tag)
+	}
+	r.list = ""
+	m.Removed = resize(m.Removed, r.count("removed", 1, MaxPutUniqueRules))
+	for i := range m.Removed {
+		r.entry("removed", i)
+		r.text("removed", MaxFieldBytes, &m.Removed[i])
 	}
 	return r.done()
 }

@@ -97,6 +97,9 @@ const (
 	OpListSchedules  Opcode = 0x68
 	OpChangeSchedule Opcode = 0x69
 
+	OpPutUniqueRules  Opcode = 0x57
+	OpListUniqueRules Opcode = 0x58
+
 	OpDeclareTasks Opcode = 0x78
 	OpListTasks    Opcode = 0x79
 

@@ -79,6 +79,8 @@ var opcodeTable = [256]opcodeRow{
 	OpPurgeTopic:      {name: "PURGE_TOPIC", traits: writes, action: "topic purge"},
 	OpPutTopic:        {name: "PUT_TOPIC", traits: writes, action: "topic update"},
 	OpListTopicRules:  {name: "LIST_TOPIC_RULES", traits: repeatable | listAnswer},
+	OpPutUniqueRules:  {name: "PUT_UNIQUE_RULES", traits: writes | repeatable, action: "topic unique"},
+	OpListUniqueRules: {name: "LIST_UNIQUE_RULES", traits: repeatable | listAnswer},
 	OpCreateGroup:     {name: "CREATE_GROUP", traits: writes, action: "group create"},
 	OpUpdateGroup:     {name: "UPDATE_GROUP", traits: writes, action: "group update"},
 	OpStateRules:      {name: "STATE_RULES", traits: writes | repeatable, action: "group update"},

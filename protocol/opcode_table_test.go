@@ -51,6 +51,7 @@ func TestRowsOfOpcodesAreConsistent(t *testing.T) {
 		OpRegister, OpUnregister, OpPop, OpAck, OpChangeInvisible, OpCheckpoint, OpJoinTopic, OpGiveUpQueues,
 		OpCommitOffset, OpFail, OpFinish, OpRetryDead, OpDropDead, OpChangeOpen, OpBeginBackup, OpStep, OpSignal,
 		OpStateRules,
+		OpPutUniqueRules,
 	}
 	all := layouts(t)
 	for n := range 256 {

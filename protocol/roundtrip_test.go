@@ -43,7 +43,7 @@ func bodies() []Body {
 		&ListActionsRequest{}, &ListActionsAnswer{},
 		&BeginBackupRequest{}, &BeginBackupAnswer{}, &ReadBackupRequest{}, &ReadBackupAnswer{}, &EndBackupRequest{},
 		&FollowLogRequest{}, &FollowLogAnswer{}, &MoveRequest{}, &ReadLogRequest{}, &ReadLogAnswer{},
-		&ProgressRequest{}, &PutTopicRequest{}, &ListTopicRulesAnswer{},
+		&ProgressRequest{}, &PutTopicRequest{}, &ListTopicRulesAnswer{}, &PutUniqueRulesRequest{}, &ListUniqueRulesAnswer{},
 		&LoginRequest{}, &LoginAnswer{}, &PutUserRequest{}, &ListUsersAnswer{},
 	}
 }

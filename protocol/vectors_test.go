@@ -670,6 +670,14 @@ func vectors() []vector {
 			Rules:    []TopicRuleInfo{{3, 1, 86_400_000}, {3, 2, 10 << 30}},
 			Removals: []TopicRemovals{{3, 1000, 12}},
 		}),
+		request("PUT_UNIQUE_RULES", OpPutUniqueRules, &PutUniqueRulesRequest{
+			Topic: "tasks", Rules: []UniqueRule{{UniqueUntilEnded, 3_600_000, "export"}}, Removed: []string{"mail"},
+		}),
+		answer("PUT_UNIQUE_RULES", OpPutUniqueRules, nil),
+		request("LIST_UNIQUE_RULES", OpListUniqueRules, &NameRequest{Name: "tasks"}),
+		answer("LIST_UNIQUE_RULES", OpListUniqueRules, &ListUniqueRulesAnswer{
+			Topic: UniqueRule{ForMs: 600_000}, Rules: []UniqueRule{{UniqueUntilEnded, 3_600_000, "export"}},
+		}),
 		request("RESET_GROUP", OpResetGroup, &ResetGroupRequest{Group: "billing", Topic: "orders", Queues: []uint16{2, 5}, To: ResetToOffset, At: 41, DropDead: true}),
 		answer("RESET_GROUP", OpResetGroup, &ResetGroupAnswer{Rows: []ResetQueue{{Queue: 2, Before: 812, Next: 41, Again: 770, Leased: 3, Dead: 1}, {Queue: 5, Before: 40, Next: 41, Passed: 1}}}),
 		request("SET_FILTER", OpSetFilter, &SetFilterRequest{Group: "billing", Topic: "orders", Tags: []string{"new", "paid"}, DryRun: true}),

@@ -151,12 +151,12 @@ func TestUniqueForAppliesWhoeverCreatesTheTopic(t *testing.T) {
 				send(t, b.producer, add, pair{})
 			}
 			mux := addingMux()
-			task.Handle(mux, task.New[task.None]("long", task.UniqueFor(time.Hour)), doNothing)
-			task.Handle(mux, task.New[task.None]("short", task.UniqueFor(time.Second)), doNothing)
-			b.startWorker(mux)
-			send(t, b.producer, add, pair{}, task.UniqueKey("k"), task.Priority(client.PriorityHigh))
+			long := task.New[task.None]("long", task.UniqueFor(time.Hour))
+			task.Handle(mux, long, doNothing)
+			b.deploy(mux)
+			send(t, b.producer, long, task.None{}, task.UniqueKey("k"), task.Priority(client.PriorityHigh))
 			time.Sleep(11 * time.Minute)
-			if !send(t, b.producer, add, pair{}, task.UniqueKey("k")).Duplicate {
+			if !isDuplicate(t, b.producer, long) {
 				t.Errorf("sender first %v: the topic has forgotten the key", senderFirst)
 			}
 		})
@@ -204,17 +204,6 @@ func TestUniqueUntilDecidesWhichSendsAreDuplicates(t *testing.T) {
 		q := tasktest.New(t, mux)
 		try(t, mux, q, func() {}, q.DrainDelayed)
 	}
-}
-
-func TestTasksOfOneTopicMustAgreeOnUniqueUntil(t *testing.T) {
-	withBroker(t, func(t *testing.T, b *testBroker) {
-		mux := addingMux()
-		task.Handle(mux, task.New[task.None]("a", task.UniqueUntil(client.UniqueUntilEnded)), doNothing)
-		task.Handle(mux, task.New[task.None]("b", task.UniqueUntil(client.UniqueUntilWindow)), doNothing)
-		if err := mux.Work(t.Context(), b.client); err == nil || !strings.Contains(err.Error(), `"a" and "b"`) {
-			t.Errorf("got %v, want an error that names both tasks", err)
-		}
-	})
 }
 
 func TestAGroupHasRoomForTheTimeoutOfATask(t *testing.T) {

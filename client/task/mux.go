@@ -55,7 +55,7 @@ func HandleWithResult[A, R any](mux *Mux, t *Task[A, R], f func(context.Context,
 	t.warnIfUndecodable("arguments", reflect.TypeFor[A]())
 	t.warnIfUndecodable("result", reflect.TypeFor[R]())
 	taskinfo.NoteTask(&mux.muxInfo, t.topic, t.retries)
-	taskinfo.NoteKeyRule(&mux.muxInfo, t.topic, declare.KeyRule{Task: t.name, For: t.uniqueFor, Until: t.uniqueUntil, Strict: t.uniqueStrict})
+	taskinfo.NoteKeyRule(&mux.muxInfo, t.topic, declare.KeyRule{Task: t.name, For: t.uniqueFor, Until: t.uniqueUntil})
 	hasResult := !isNone[R]()
 	mux.routes[t.name] = &route{&t.declaration, func(ctx context.Context, d *client.Delivery, body []byte, w *worker) error {
 		var args A

@@ -17,17 +17,16 @@ const DefaultTopic = "tasks"
 // declaration is the part of a Task that does not depend on its types.
 type declaration struct {
 	taskInfo
-	name, topic  string
-	retries      *int
-	stepRetries  *int
-	timeout      time.Duration
-	schedule     *client.Schedule // only its times are set
-	skipIfOpen   *bool
-	uniqueFor    time.Duration
-	uniqueUntil  client.UniqueUntil
-	uniqueStrict bool
-	hasSteps     bool
-	defaults     []SendOption
+	name, topic string
+	retries     *int
+	stepRetries *int
+	timeout     time.Duration
+	schedule    *client.Schedule // only its times are set
+	skipIfOpen  *bool
+	uniqueFor   time.Duration
+	uniqueUntil client.UniqueUntil
+	hasSteps    bool
+	defaults    []SendOption
 }
 
 type taskInfo = taskinfo.Task
@@ -76,26 +75,18 @@ func Every(interval time.Duration) Option {
 // client.Schedule.SkipIfOpen. Without this option, the schedule keeps what an operator has set, and a new one skips nothing.
 func SkipIfOpen(skip bool) Option { return option(func(t *declaration) { t.skipIfOpen = &skip }) }
 
-// UniqueFor makes the task's topic remember each UniqueKey for d, in whole milliseconds and at most 30 days. All tasks of a
-// topic share this time, so Mux.Run sets the longest that they state. Jobs that were sent before keep their time.
+// UniqueFor makes a job hold its UniqueKey for d after the send, in whole milliseconds and at most 30 days, or until it is
+// due if that is later. Jobs that were sent before keep their time.
 //
-// Unless the task also has UniqueUntil, it asks for keys that last all of d. It does not get them on a topic where
-// another task has UniqueUntil, and Mux.Run then logs a warning.
+// Mux.Run stores the task's UniqueFor and UniqueUntil in the broker, so that they apply to every sender. A task with neither
+// follows the settings of its topic.
 func UniqueFor(d time.Duration) Option { return option(func(t *declaration) { t.uniqueFor = d }) }
 
-// UniqueUntil lets the start or the end of a job free its UniqueKey. UniqueFor remains the upper bound, and its default
-// becomes a day. Mux.Run sets this rule on the task's topic, where it stays if the option is removed.
-//
-// The rule applies to all tasks of the topic, and Mux.Run fails if they state different ones. Give the task its own
-// Topic if other tasks use their keys against repeated sends, or are sent through an outbox.
+// UniqueUntil lets the start or the end of a job free its UniqueKey. Without UniqueFor, the key has no time limit. A send
+// that is repeated after that start or end, for example by an outbox, becomes a second job.
 func UniqueUntil(until client.UniqueUntil) Option {
 	return option(func(t *declaration) { t.uniqueUntil = until })
 }
-
-// StrictUnique makes Mux.Run fail, instead of logging a warning, if any task of this task's topic gets less protection
-// than its UniqueFor or UniqueUntil asks for. The cause can be another task, or a setting that the topic already has.
-// Run also fails if it may not change the topic. A tasktest.Queue fails its test if the tasks contradict each other.
-func StrictUnique() Option { return option(func(t *declaration) { t.uniqueStrict = true }) }
 
 // WithSteps lets the task's function use package step. Retries then counts the failures since the last new step, and
 // Timeout applies to each resumption.

@@ -37,24 +37,23 @@ func (mux *Mux) Work(ctx context.Context, c *client.Client, opts ...client.WorkO
 // beyond the profile's limit, and Run logs a warning if its other limits are too low. The broker deletes the schedule of a
 // task that no longer has one.
 //
-// Run also sets the topics' rules for unique keys. It logs a warning for each task whose keys then give less protection
-// than its UniqueFor or UniqueUntil asks for.
+// Run also stores each task's rule for unique keys, and removes the stored rule of a task that states none.
 //
 // Errors: those of client.Consumer.Run, which stop all consumers; an error if the Mux is empty or a schedule is invalid;
 // an error if o.FilterTags or the filter of a group omits one of the tasks, because the group would skip its jobs;
-// client.ErrInvalid if two tasks of a topic differ in UniqueUntil; the errors that StrictUnique asks for.
+// client.ErrNotAllowed if a task states a new rule for unique keys, and the user may not manage its topic.
 func (mux *Mux) Run(ctx context.Context, c *client.Client, o client.ConsumerOptions) error {
 	if len(mux.routes) == 0 {
 		return errors.New("task: the Mux has no tasks")
 	}
 	o.Create, o.Priorities, o.Profile, o.Logger = true, true, cmp.Or(o.Profile, protocol.WorkerProfile), cmp.Or(o.Logger, c.Logger())
 	retries := taskinfo.RetriesByTopic(mux)
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
 	if err := mux.declare(ctx, c, &o, retries); err != nil || ctx.Err() != nil {
 		return err
 	}
 
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
 	h, topics := logShutdown(ctx, &o, mux.handler(o.Logger)), slices.Sorted(maps.Keys(retries))
 	errs := make([]error, len(topics))
 	var consumers sync.WaitGroup
@@ -142,14 +141,15 @@ func (mux *Mux) declare(ctx context.Context, c *client.Client, o *client.Consume
 }
 
 func (mux *Mux) prepareTopic(ctx context.Context, c *client.Client, o *client.ConsumerOptions, topic string) error {
-	keys := taskinfo.Keys(mux, topic)
-	if _, err := keys.Options(); err != nil { // this needs no broker
-		return err
-	}
 	if err := declare.CheckFilter(ctx, c, o.Logger, topic, topic, mux.namesOf(topic), o.FilterTags); err != nil {
 		return err
 	}
-	return keys.Apply(ctx, c, o.Logger, o.Priorities)
+	keys := declare.Keys{Topic: topic, Priorities: o.Priorities, Rules: taskinfo.KeyRules(mux, topic)}
+	pending, err := keys.Apply(ctx, c, o.Logger)
+	if pending {
+		go keys.Retry(ctx, c, o.Logger)
+	}
+	return err
 }
 
 // namesOf returns the sorted names of a topic's tasks.

@@ -2,85 +2,96 @@ package task_test
 
 import (
 	"context"
-	"fmt"
+	"errors"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/task"
+	"github.com/leasemq/leasemq/client/task/tasktest"
 )
 
-func TestTaskThatGetsLessProtectionThanItDeclaresIsReported(t *testing.T) {
-	type options = []task.Option
-	untilEnded, forADay := task.UniqueUntil(client.UniqueUntilEnded), task.UniqueFor(24*time.Hour)
-	for name, x := range map[string]struct {
-		charge, export options
-		topic          client.TopicOptions // what the topic has before
-		want           []string            // parts of the report; nil if there must be none
-	}{
-		"a rule overrides a time": {
-			charge: options{forADay}, export: options{untilEnded},
-			want: []string{`task "charge" asks`, "frees a key when its job has ended", `task "export" declares`, "task.Topic"},
-		},
-		"a time limits a rule": {
-			charge: options{task.UniqueFor(2 * time.Second)}, export: options{untilEnded},
-			want: []string{`task "export" asks`, "forgets a key after 2s", `task "charge" declares`},
-		},
-		"the topic has a rule": {
-			charge: options{forADay}, topic: client.TopicOptions{UniqueUntil: client.UniqueUntilStarted},
-			want: []string{`task "charge" asks`, "leasemq topic update tasks --unique-until window"},
-		},
-		"the topic has a time": {
-			export: options{untilEnded}, topic: client.TopicOptions{UniqueKeyFor: 2 * time.Second},
-			want: []string{`task "export" asks`, "leasemq topic update tasks --unique-for"},
-		},
-		"two times":                {charge: options{forADay}, export: options{task.UniqueFor(time.Second)}},
-		"one rule":                 {export: options{untilEnded}},
-		"one rule with its bound":  {export: options{untilEnded, task.UniqueFor(time.Minute)}},
-		"two rules and long bound": {charge: options{untilEnded, task.UniqueFor(48 * time.Hour)}, export: options{untilEnded}},
-	} {
-		for _, strict := range []bool{false, true} {
-			t.Run(fmt.Sprint(name, ", strict ", strict), func(t *testing.T) {
-				withBroker(t, func(t *testing.T, b *testBroker) {
-					x.topic.Queues = 1
-					check(t, b.client.CreateTopicWith(t.Context(), "tasks", x.topic))
-					var mux task.Mux
-					task.Handle(&mux, task.New[task.None]("charge", x.charge...), doNothing)
-					task.Handle(&mux, task.New[task.None]("export", x.export...), doNothing)
-					if strict {
-						task.Handle(&mux, task.New[task.None]("strict", task.StrictUnique()), doNothing)
-					}
-					ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-					defer cancel()
-					err := mux.Run(ctx, b.client, client.ConsumerOptions{})
-					if (err != nil) != (strict && x.want != nil) {
-						t.Fatalf("Run returns %v", err)
-					}
-					report := strings.ReplaceAll(fmt.Sprint(err, b.log.Take()), `\"`, `"`)
-					for _, part := range x.want {
-						if !strings.Contains(report, part) {
-							t.Errorf("%q is missing in %s", part, report)
-						}
-					}
-					if x.want == nil && strings.Contains(report, "protection") {
-						t.Errorf("a harmless declaration is reported: %s", report)
-					}
-				})
-			})
-		}
+type plainTask = task.Task[task.None, task.None]
+
+func muxOf(tasks ...*plainTask) *task.Mux {
+	var mux task.Mux
+	for _, x := range tasks {
+		task.Handle(&mux, x, doNothing)
 	}
+	return &mux
 }
 
-func TestWorkerThatWeakensTheKeysOfAnotherProgramWarns(t *testing.T) {
+func isDuplicate(t *testing.T, s task.Sender, of *plainTask) bool {
+	t.Helper()
+	return send(t, s, of, task.None{}, task.UniqueKey("k")).Duplicate
+}
+
+func TestEachTaskOfATopicFollowsItsOwnDeclaration(t *testing.T) {
+	month := task.New[task.None]("month", task.UniqueFor(30*24*time.Hour))
+	hour := task.New[task.None]("hour", task.UniqueFor(time.Hour))
+	minute := task.New[task.None]("minute", task.UniqueFor(time.Minute))
+	started := task.New[task.None]("started", task.UniqueUntil(client.UniqueUntilStarted))
+	plain := task.New[task.None]("plain")
+	all := []*plainTask{month, hour, minute, started, plain}
+	check := func(t *testing.T, s task.Sender, when string, want ...bool) {
+		t.Helper()
+		for i, x := range all {
+			if got := isDuplicate(t, s, x); got != want[i] {
+				t.Errorf("%s, the send of task %d is a duplicate: %t", when, i, got)
+			}
+		}
+	}
 	withBroker(t, func(t *testing.T, b *testBroker) {
-		var first, second task.Mux
-		task.Handle(&first, task.New[task.None]("charge", task.UniqueFor(24*time.Hour)), doNothing)
-		task.Handle(&second, task.New[task.None]("export", task.UniqueUntil(client.UniqueUntilEnded)), doNothing)
-		b.deploy(&first)
-		b.deploy(&second)
-		if log := b.log.Take(); strings.Count(log, "less protection than before") != 1 {
-			t.Errorf("the log is %s", log)
+		b.deploy(muxOf(all...))
+		check(t, b.producer, "at first", false, false, false, false, false)
+		time.Sleep(2 * time.Minute)
+		check(t, b.producer, "after 2 minutes", true, true, false, false, true)
+		time.Sleep(9 * time.Minute)
+		check(t, b.producer, "after 11 minutes", true, true, false, false, false)
+	})
+	q := tasktest.New(t, muxOf(all...))
+	check(t, q, "at first", false, false, false, false, false)
+	q.Drain()
+	check(t, q, "in a test queue", true, true, true, false, true)
+}
+
+func TestStoredRuleFollowsDeploysAndRollbacks(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		other := task.New[task.None]("other", task.UniqueFor(time.Minute))
+		b.deploy(muxOf(other))
+		for _, window := range []time.Duration{time.Hour, 0, time.Hour, time.Second} {
+			b.deploy(muxOf(task.New[task.None]("charge", task.UniqueFor(window))))
+			rules, err := b.client.UniqueRules(t.Context(), "tasks")
+			check(t, err)
+			got := rules.Of("charge")
+			if window == 0 && got != rules.Topic || window != 0 && int64(got.ForMs) != window.Milliseconds() || rules.Of("other").ForMs != 60_000 {
+				t.Errorf("after a deploy with %v, the rules are %+v", window, rules)
+			}
+		}
+	})
+}
+
+func TestWorkerThatMayNotStoreItsRuleStartsOnlyIfItGetsIt(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		check(t, b.client.CreateTopicWith(t.Context(), "tasks", client.TopicOptions{Queues: 1, UniqueKeyFor: time.Hour, Priorities: true}))
+		check(t, b.client.CreateGroup(t.Context(), "tasks", client.GroupRules{}))
+		check(t, b.client.SetUniqueRules(t.Context(), "tasks", []client.UniqueRule{{Tag: "preset", ForMs: 1000}}))
+		const password = "a password for a test"
+		topic, _ := client.ParseRight("consume topic:tasks")
+		group, _ := client.ParseRight("consume group:tasks")
+		check(t, b.client.AddUser(t.Context(), "root", password))
+		check(t, b.dialAs("root", password).AddUser(t.Context(), "shop", password, topic, group))
+		worker := b.dialAs("shop", password)
+		run := func(name string, window time.Duration) error {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			return muxOf(task.New[task.None](name, task.UniqueFor(window))).Run(ctx, worker, client.ConsumerOptions{})
+		}
+		check(t, errors.Join(run("charge", time.Hour), run("preset", time.Second), run("preset", 0)))
+		const command = "leasemq topic unique tasks --tag 'charge' --unique-until window --unique-for 1m"
+		if err := run("charge", time.Minute); !errors.Is(err, client.ErrNotAllowed) || !strings.Contains(err.Error(), command) {
+			t.Errorf("Run returns %v", err)
 		}
 	})
 }

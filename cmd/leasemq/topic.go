@@ -25,6 +25,7 @@ type topicRow struct {
 	UniqueKeyMs uint32 `json:"unique_key_ms"`
 	UniqueUntil string `json:"unique_until,omitempty"` // empty for window
 	Priorities  bool   `json:"priorities,omitempty"`
+	uniqueRulesShown
 	limitsShown
 	*topicBacklog
 
@@ -33,7 +34,7 @@ type topicRow struct {
 
 func (a *app) topicCommand() *cobra.Command {
 	c := &cobra.Command{Use: "topic", Short: "Create, change, list, show, purge and delete topics", Args: onlyCommands, RunE: needsSubcommand}
-	c.AddCommand(a.topicCreate(), a.topicUpdate(), a.topicList(), a.topicShow(), a.topicPurge(), a.topicDelete())
+	c.AddCommand(a.topicCreate(), a.topicUpdate(), a.topicUnique(), a.topicList(), a.topicShow(), a.topicPurge(), a.topicDelete())
 	return c
 }
 
@@ -59,7 +60,7 @@ func (a *app) topicCreate() *cobra.Command {
 	cmd.Flags().IntVar(&o.Queues, "queues", defaultQueues,
 		"number of queues; messages keep their order only within a queue")
 	durationVar(cmd.Flags(), &o.UniqueKeyFor, "unique-for", 0,
-		"how long the topic remembers a unique key to discard duplicates (default 10m, or 24h with --unique-until)")
+		"how long the topic remembers a unique key to discard duplicates (default 10m, or no limit with --unique-until)")
 	limits.addTo(cmd)
 	addUniqueUntil(cmd, &o.UniqueUntil)
 	addPriorities(cmd, &o.Priorities)
@@ -138,10 +139,7 @@ and the command that frees the space.`,
 					if r.Priorities {
 						fmt.Fprint(w, " (3 priorities)")
 					}
-					fmt.Fprintf(w, "\t%d\t%d\t%s", r.Messages, r.Sent, time.Duration(r.UniqueKeyMs)*time.Millisecond)
-					if r.UniqueUntil != "" {
-						fmt.Fprintf(w, " or until %s", r.UniqueUntil)
-					}
+					fmt.Fprintf(w, "\t%d\t%d\t%s", r.Messages, r.Sent, r.uniqueText())
 					if limited {
 						fmt.Fprintf(w, "\t%s\t%d", r.limits(), r.Dropped)
 					}
@@ -188,6 +186,11 @@ func (a *app) listTopics(ctx context.Context, c *client.Client, f client.Backlog
 		}
 		if until := row.rules.UniqueUntil; until != protocol.UniqueUntilWindow {
 			row.UniqueUntil = until.String()
+			var shown uniqueRulesShown
+			if err := shown.read(ctx, c, t.Name); err != nil {
+				return nil, false, err
+			}
+			row.UniqueUnlimited = shown.UniqueUnlimited
 		}
 		if known && row.topicBacklog == nil { // the backlog has no row for this topic
 			row.topicBacklog = &topicBacklog{Groups: []topicWork{}}
@@ -315,6 +318,9 @@ func (a *app) topicShow() *cobra.Command {
 			}
 			for i := range rows {
 				if rows[i].Name == args[0] {
+					if err := rows[i].uniqueRulesShown.read(ctx, c, args[0]); err != nil {
+						return err
+					}
 					return a.print(&rows[i], rows[i].show)
 				}
 			}
@@ -323,14 +329,31 @@ func (a *app) topicShow() *cobra.Command {
 	}
 }
 
+// uniqueText formats the topic's own rule for a table.
+func (r *topicRow) uniqueText() string {
+	window := (time.Duration(r.UniqueKeyMs) * time.Millisecond).String()
+	switch {
+	case r.UniqueUnlimited:
+		return "until " + r.UniqueUntil
+	case r.UniqueUntil != "":
+		return window + " or until " + r.UniqueUntil
+	}
+	return window
+}
+
 func (r *topicRow) show(w io.Writer) {
 	fmt.Fprintf(w, "topic %s\n", r.Name)
 	fmt.Fprintf(w, "queues\t%d\nmessages\t%d\nsent, ever\t%d\n", r.Queues, r.Messages, r.Sent)
-	fmt.Fprintf(w, "unique for\t%s\n", protocol.TextOfMs(uint64(r.UniqueKeyMs)))
+	if r.UniqueUnlimited {
+		fmt.Fprintln(w, "unique for\tno limit")
+	} else {
+		fmt.Fprintf(w, "unique for\t%s\n", protocol.TextOfMs(uint64(r.UniqueKeyMs)))
+	}
 	for i := range protocol.TopicRuleTable {
 		x := &protocol.TopicRuleTable[i]
 		fmt.Fprintf(w, "%s\t%s\n", x.Name, x.Text(x.Get(&r.rules)))
 	}
+	r.showTags(w)
 	if r.Priorities {
 		fmt.Fprintf(w, "queues by priority\t%s\n", levelsText(r.rules.LevelQueues))
 	}
@@ -350,7 +373,8 @@ const uniqueUntilHelp = `
   started  until the job is first delivered
   ended    until the job is done, cancelled or dead
 
-With started and ended, --unique-for is the upper bound. It counts from the send and defaults to 24h.`
+With started and ended, a key has no time limit unless --unique-for states one. That time counts
+from the send. A delayed job holds its key at least until it is due.`
 
 // addUniqueUntil adds the flag --unique-until and its help to a command.
 func addUniqueUntil(c *cobra.Command, until *client.UniqueUntil) {

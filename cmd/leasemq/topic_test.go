@@ -107,7 +107,7 @@ func TestTopicUniqueUntil(t *testing.T) {
 			run("topic " + step.command)
 			wantTopic(strings.Fields(step.command)[1], step.until, step.uniqueMs)
 		}
-		if list := run("topic list"); !strings.Contains(list, "24h0m0s or until ended") || strings.Contains(list, "LIMITS") {
+		if list := run("topic list"); !strings.Contains(list, "720h0m0s or until ended") || strings.Contains(list, "24h") || strings.Contains(list, "LIMITS") {
 			t.Errorf("topic list prints:\n%s", list)
 		}
 		if actions := run("actions"); !strings.Contains(actions, "--unique-until window") {
@@ -128,6 +128,31 @@ func TestTopicUniqueUntil(t *testing.T) {
 		}
 		if file := exported(t, b); !strings.Contains(file, "unique-until: started\n") {
 			t.Errorf("export prints:\n%s", file)
+		}
+
+		isUnlimited := func() bool { return object(t, run("topic show -o json c"))["unique_unlimited"] == true }
+		if applied(t, b, exported(t, b)); !isUnlimited() {
+			t.Error("an export has given a time to a topic without one")
+		}
+		if applied(t, b, "topics: {c: {unique-for: 24h}}"); isUnlimited() {
+			t.Error("a stated day is no limit")
+		}
+	})
+}
+
+func TestTopicUniqueSetsAndRemovesTheRuleOfATag(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		run := func(command string) string { return at(t, b, "", strings.Fields(command)...).stdout }
+		run("topic create t")
+		run("topic unique t --tag export --unique-until ended --unique-for 1h")
+		run("topic unique t --tag mail --unique-for 1m")
+		run("topic unique t --tag mail --remove")
+		if shown := run("topic show t"); !strings.Contains(shown, "until ended, at most 1h") || strings.Contains(shown, "mail") {
+			t.Errorf("topic show prints:\n%s", shown)
+		}
+		if actions := run("actions"); !strings.Contains(actions, `"mail": removed`) {
+			t.Errorf("the action log has:\n%s", actions)
 		}
 	})
 }

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"errors"
 
 	"github.com/leasemq/leasemq/codec"
@@ -15,7 +16,7 @@ func (st *State) Appended(h *codec.Header, p *codec.MessagePlace, topicSlot, que
 	st.Topics.queues.Mut(queueSlot).Next++
 	st.Topics.messages++
 	st.Steps.Sent(p)
-	st.Sent(topicSlot, s, dedup.Place{Queue: p.Queue, Offset: p.Offset, ID: p.ID}, h.WallMs)
+	st.sent(topicSlot, s, p.TagHash, dedup.Place{Queue: p.Queue, Offset: p.Offset, ID: p.ID}, h.WallMs)
 	if s.Keyed {
 		st.noteJob(topicSlot, s.Key, dedup.Job{TagHash: p.TagHash, Deadline: s.deadlineFrom(h.WallMs, false)})
 	}
@@ -30,7 +31,7 @@ func (st *State) Message(h *codec.Header, p *codec.MessagePlace, payload []byte)
 	}
 	st.Steps.Sent(p)
 	s := sendingOf(payload)
-	st.Sent(slot, &s, dedup.Place{Queue: p.Queue, Offset: p.Offset, ID: p.ID}, h.WallMs)
+	st.sent(slot, &s, p.TagHash, dedup.Place{Queue: p.Queue, Offset: p.Offset, ID: p.ID}, h.WallMs)
 	if s.Keyed {
 		st.noteJob(slot, s.Key, dedup.Job{TagHash: p.TagHash, Deadline: s.deadlineFrom(h.WallMs, false)})
 	}
@@ -141,15 +142,18 @@ type Sending struct {
 	StartWithinMs      int64 // codec.StartWithin of a message with a key
 }
 
-// Sent records in the deduplication table that the message s was stored at the given place.
-func (st *State) Sent(topicSlot uint32, s *Sending, at dedup.Place, wallMs int64) {
+// sent records in the deduplication table that the message s was stored at the given place.
+func (st *State) sent(topicSlot uint32, s *Sending, tagHash uint64, at dedup.Place, wallMs int64) {
 	if s.Producer != 0 {
 		st.Stored.ApplySequence(s.Producer, s.Sequence, at, wallMs)
 	}
 	if s.Keyed {
 		x := st.Topics.At(topicSlot)
-		if s.TakesKey || x.Rules.UniqueUntil != protocol.UniqueUntilWindow { // the record proves that KeyTaken found the key free
-			st.Stored.TakeKey(x.ID, s.Key, at, int64(x.UniqueKeyMs), wallMs)
+		if x.uniqueRules.all != 0 { // never true before format 14, which has no classes
+			forMs := cmp.Or(st.Topics.UniqueRuleOf(x, tagHash).ForMs, protocol.DefaultUniqueJobMs)
+			st.Stored.TakeKey(x.ID, s.Key, at, dedup.Window{Ms: int64(forMs), Classed: true}, wallMs)
+		} else if s.TakesKey || x.freesKeysEarly() { // the record proves that CheckKey found the key free
+			st.Stored.TakeKey(x.ID, s.Key, at, dedup.Window{Ms: int64(x.UniqueKeyMs)}, wallMs)
 		} else {
 			st.Stored.ApplyKey(x.ID, s.Key, at, int64(x.UniqueKeyMs), wallMs)
 		}

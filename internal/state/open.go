@@ -1,6 +1,8 @@
 package state
 
 import (
+	"cmp"
+
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/state/dedup"
 	"github.com/leasemq/leasemq/lease"
@@ -35,31 +37,65 @@ func (st *State) StandsFor(m MessageName, job dedup.Job, tagHash uint64, now Now
 	return st.covers(m, job, tagHash, protocol.UniqueUntilEnded, now)
 }
 
-// KeyTaken is KeyTakenAt with the lease clock of the newest record, and a wall clock that equals the delay clock wallMs.
-func (st *State) KeyTaken(topicSlot uint32, key dedup.KeyHash, first dedup.Place, tagHash uint64, wallMs int64) bool {
-	return st.KeyTakenAt(topicSlot, key, first, tagHash, Now{DelayMs: wallMs, LeaseMs: st.LeaseMs})
+// KeyVerdict is the result of CheckKey.
+type KeyVerdict uint8
+
+const (
+	// KeyNew means that the message is no duplicate, and needs room for its key.
+	KeyNew KeyVerdict = iota
+	// KeyFree means that the message is no duplicate, and takes over the key of another job.
+	KeyFree
+	// KeyTaken means that the message is a duplicate.
+	KeyTaken
+)
+
+// CheckKey decides whether a new message with a unique key and a tag is a duplicate. If so, first is the earlier message.
+// stampMs is the time stamp that its record would get, and now is called only for a key that is known.
+func (st *State) CheckKey(topicSlot uint32, key dedup.KeyHash, tagHash uint64, stampMs int64, now func() Now) (v KeyVerdict, first dedup.Place) {
+	topic := st.Topics.At(topicSlot)
+	var e dedup.Entry
+	if !st.Stored.Find(topic.ID, key, &e) {
+		return KeyNew, first
+	}
+	// The rule is that of the first message. Its tag is unknown only if it was sent before any rule freed keys early.
+	rule := st.Topics.UniqueRuleOf(topic, cmp.Or(e.Job.TagHash, tagHash))
+	inWindow, first := stampMs < e.Holder.ExpiresMs, dedup.Place{Queue: e.Holder.Queue, Offset: e.Holder.Offset, ID: e.Sent.ID}
+	e.Job.Number = e.Holder.Number
+	var taken bool
+	switch isDelayed := first.Queue&PlaceDelayed != 0; {
+	case rule.Until == protocol.UniqueUntilWindow:
+		taken = inWindow || isDelayed && st.Delayed.Pending(e.Job.Number)
+	case isDelayed:
+		taken = st.delayedCovers(topic.ID, first, e.Job, tagHash, now())
+	case inWindow || rule.ForMs == 0:
+		taken = st.covers(MessageName{Topic: topic.ID, Queue: first.Queue, Offset: first.Offset}, e.Job, tagHash, rule.Until, now())
+	}
+	switch {
+	case taken && inWindow:
+		return KeyTaken, e.Sent
+	case taken:
+		return KeyTaken, first
+	case e.Counts:
+		return KeyFree, dedup.Place{}
+	}
+	return KeyNew, dedup.Place{}
 }
 
-// KeyTakenAt reports whether a new message with the given tag is a duplicate of the message at first, which
-// dedup.Table.CheckKey has found for its unique key.
-func (st *State) KeyTakenAt(topicSlot uint32, key dedup.KeyHash, first dedup.Place, tagHash uint64, now Now) bool {
-	topic := st.Topics.At(topicSlot)
-	if topic.Rules.UniqueUntil == protocol.UniqueUntilWindow {
-		return true
-	}
-	job := st.Stored.JobOf(topic.ID, key)
-	if first.Queue&PlaceDelayed == 0 {
-		m := MessageName{Topic: topic.ID, Queue: first.Queue, Offset: first.Offset}
-		return st.covers(m, job, tagHash, topic.Rules.UniqueUntil, now)
-	}
+// outlastsWindow reports whether the unfinished job of an expired key may still hold it.
+func (st *State) outlastsWindow(topic uint32, m dedup.Holder, tagHash uint64) bool {
+	return m.Number != 0 || st.Topics.UniqueRuleOf(st.Topics.At(st.Topics.SlotOf(topic)), tagHash).ForMs == 0
+}
+
+// delayedCovers is covers for the delayed message at first.
+func (st *State) delayedCovers(topic uint32, first dedup.Place, job dedup.Job, tagHash uint64, now Now) bool {
 	delayed := st.Delayed.Pending(job.Number)
-	if job.Number == 0 { // sent before the topic got its rule, so only the due time is known
+	if job.Number == 0 { // a snapshot of an older format has only the due time
 		delayed = now.DelayMs/1000 < codec.DelayHandle(first.Offset).Second()
 	}
 	if !delayed || now.Misses(job.Deadline, 0) {
 		return false
 	}
-	for _, sub := range st.Leases.SubsOf(topic.ID) {
+	for _, sub := range st.Leases.SubsOf(topic) {
 		if st.Leases.Accepts(sub, tagHash) && !st.Leases.Accepts(sub, job.TagHash) {
 			return false
 		}
@@ -119,18 +155,18 @@ func (s *Sending) deadlineFrom(ms int64, calendar bool) codec.StartDeadline {
 	return codec.StartDeadline{FromMs: ms, WithinMs: s.StartWithinMs, Calendar: calendar}
 }
 
-// noteJob stores what KeyTakenAt and MessageOfKey need to know about the message that has just taken a unique key.
+// noteJob stores what CheckKey and MessageOfKey need to know about the message that has just taken a unique key.
 func (st *State) noteJob(topicSlot uint32, key dedup.KeyHash, job dedup.Job) {
-	if x := st.Topics.At(topicSlot); x.Rules.UniqueUntil != protocol.UniqueUntilWindow && job != (dedup.Job{}) {
+	if x := st.Topics.At(topicSlot); x.freesKeysEarly() && job != (dedup.Job{}) {
 		st.Stored.ApplyJob(x.ID, key, job)
 	} else if job.Number != 0 {
 		st.Stored.FollowDelayed(x.ID, key, job.Number)
 	}
 }
 
-// SentDelayed is like Sent for a new delayed message.
+// SentDelayed records a new delayed message in the deduplication table.
 func (st *State) SentDelayed(topicSlot uint32, s *Sending, p *codec.DelayedPlace, wallMs int64) {
-	st.Sent(topicSlot, s, PlaceOfDelayed(p), wallMs)
+	st.sent(topicSlot, s, p.TagHash, PlaceOfDelayed(p), wallMs)
 	if s.Keyed {
 		deadline := s.deadlineFrom(p.DueMs, p.Kind == codec.DelayCalendar)
 		st.noteJob(topicSlot, s.Key, dedup.Job{TagHash: p.TagHash, Number: p.Number, Deadline: deadline})

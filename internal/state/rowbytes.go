@@ -11,14 +11,16 @@ var (
 		codec.RowBytes(&codec.Backup{})
 	topicRowBytes = codec.RowBytes(&codec.TopicRow{Name: make([]byte, protocol.MaxWireNameBytes)}) +
 		codec.RowBytes(&codec.TopicRulesRow{Rules: make([]codec.Rule, len(protocol.TopicRuleTable)+rulesOnlyOnDisk)})
-	queueBytes   = codec.RowBytes(&codec.TopicRow{Queues: make([]codec.QueueRange, 1)}) - codec.RowBytes(&codec.TopicRow{})
-	copyRowBytes = codec.RowBytes(&codec.CopyRow{})
+	queueBytes      = codec.RowBytes(&codec.TopicRow{Queues: make([]codec.QueueRange, 1)}) - codec.RowBytes(&codec.TopicRow{})
+	uniqueRuleBytes = codec.RowBytes(&codec.UniqueRule{Tag: make([]byte, protocol.MaxFieldBytes)})
+	copyRowBytes    = codec.RowBytes(&codec.CopyRow{})
 )
 
 // RowBytes returns an upper bound on the total size of the rows in a snapshot of the state. It takes constant time.
 func (st *State) RowBytes() int64 {
 	t := st.Topics
 	return countersBytes + int64(t.slab.Len())*topicRowBytes + int64(t.queues.Len())*queueBytes + int64(t.copies.Len())*copyRowBytes +
+		int64(t.numUniqueRules)*uniqueRuleBytes +
 		int64(st.Schedules.Len())*scheduleRowBytes + st.Steps.RowBytes() + st.former.rowBytes() +
 		st.Sessions.RowBytes() + st.Leases.RowBytes() + st.Stored.RowBytes() + st.Delayed.RowBytes() + st.Users.RowBytes() + st.Assigned.RowBytes()
 }

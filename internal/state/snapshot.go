@@ -170,6 +170,8 @@ func (l *Loader) loadRow(kind codec.RowKind, b []byte) error {
 			return err
 		}
 		return l.st.Topics.loadRules(&r)
+	case codec.RowUniqueRule:
+		return l.st.Topics.loadUniqueRule(b)
 	case codec.RowSchedule:
 		return l.st.loadSchedule(b)
 	case codec.RowScheduleControl:
@@ -226,7 +228,7 @@ func (l *Loader) loadRow(kind codec.RowKind, b []byte) error {
 	case codec.RowUsers, codec.RowUser:
 		return l.st.Users.Load(kind, b)
 	case codec.RowProducer, codec.RowSequences, codec.RowUniqueKey, codec.RowSingleSend, codec.RowUniqueJob,
-		codec.RowJobDeadline, codec.RowKeyHolder, codec.RowKeyRecord:
+		codec.RowJobDeadline, codec.RowKeyHolder, codec.RowKeyRecord, codec.RowKeyClass, codec.RowTakenKey:
 		return l.st.Stored.Load(kind, b)
 	case codec.RowDelay, codec.RowPending, codec.RowDelayedSegment, codec.RowLate, codec.RowFireMark, codec.RowDelayedTopic:
 		return l.st.Delayed.Load(kind, b)

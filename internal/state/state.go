@@ -85,6 +85,7 @@ func New(segmentBytes uint64, onViolation func(string)) *State {
 	st.Leases.LevelQueues = func(topic uint32) uint16 { return st.Topics.At(st.Topics.SlotOf(topic)).LevelQueues() }
 	st.Stored.OnViolation = onViolation
 	st.LimitKeptKeys(maxKeptKeys)
+	st.Stored.KeepTaken(st.outlastsWindow)
 	st.Delayed.OnViolation = onViolation
 	st.Users.OnViolation = onViolation
 	st.Assigned.OnViolation = onViolation
@@ -164,6 +165,8 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 		st.applyTopic(h, r)
 	case *codec.TopicRules:
 		return st.applyTopicRules(h, r)
+	case *codec.UniqueRule:
+		st.Topics.applyUniqueRule(r)
 	case *codec.Group:
 		st.applyGroup(h, r)
 	case *codec.GroupRules:

@@ -116,12 +116,6 @@ func (t *Topics) setRules(slot uint32, list []codec.Rule) error {
 	return nil
 }
 
-// UniqueUntilStarted reports whether the first delivery of a job frees its unique key, in the topic with that id.
-func (t *Topics) UniqueUntilStarted(id uint32) bool {
-	slot, ok := t.ids[id]
-	return ok && t.At(slot).Rules.UniqueUntil == protocol.UniqueUntilStarted
-}
-
 // Limited returns the ids of the topics that have a limit, in no particular order.
 func (t *Topics) Limited() []uint32 {
 	return slices.AppendSeq(make([]uint32, 0, len(t.limited)), maps.Keys(t.limited))

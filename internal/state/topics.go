@@ -32,6 +32,7 @@ type Topic struct {
 	// Removed counts the messages that the topic's rules have removed. Dropped counts those that a group had not
 	// finished, once for each such group.
 	Removed, Dropped uint64
+	uniqueRules      uniqueRuleCounts
 	name             [protocol.MaxWireNameBytes]byte
 }
 
@@ -51,7 +52,7 @@ type newestCopy struct {
 }
 
 // Topics is the part of the state that holds the topics, the first and next offset of each queue, and the messages that
-// were copied forward. Only TOPIC, TOPIC_RULES, MESSAGE, COPY, FIRE and RETAIN records change it. The journal lock
+// were copied forward. Only TOPIC, TOPIC_RULES, UNIQUE_RULE, MESSAGE, COPY, FIRE and RETAIN records change it. The journal lock
 // guards it.
 type Topics struct {
 	slab     *slab.Slab[Topic]
@@ -59,6 +60,9 @@ type Topics struct {
 	copies   *slab.Slab[newestCopy]
 	nextID   uint32
 	logStart uint64 // no stored message is below this log position
+
+	uniqueRules    uniqueRules
+	numUniqueRules int
 
 	// The following fields are derived from those above.
 	names    map[string]uint32   // topic slot by name
@@ -79,7 +83,7 @@ func newTopics(violate func(string, ...any)) *Topics {
 	return &Topics{
 		slab: slab.New[Topic](), queues: slab.New[Queue](), copies: slab.New[newestCopy](), nextID: 1,
 		names: map[string]uint32{}, ids: map[uint32]uint32{}, copyOf: map[copyKey]uint32{}, limited: map[uint32]struct{}{}, violate: violate,
-		copyCounts: map[uint32]copyCount{},
+		copyCounts: map[uint32]copyCount{}, uniqueRules: uniqueRules{},
 	}
 }
 
@@ -199,6 +203,7 @@ func (t *Topics) apply(r *codec.Topic) (slot uint32, ok bool) {
 		t.sorted = slices.Delete(t.sorted, at, at+1)
 		delete(t.ids, r.ID)
 		delete(t.limited, r.ID)
+		t.dropUniqueRules(r.ID)
 		t.slab.Free(slot)
 	default:
 		t.violate("unknown topic operation %d", r.Op)
@@ -305,6 +310,10 @@ func (t *Topics) hash() uint64 {
 	for _, row := range copyRows(t.slab, t.queues, t.copies) {
 		b = row.Append(b)
 	}
+	_ = t.uniqueRules.rows(func(_ codec.RowKind, row []byte) error {
+		b = append(b, row...)
+		return nil
+	})
 	_, _ = h.Write(b) // never fails
 	return h.Sum64()
 }

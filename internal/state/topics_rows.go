@@ -19,10 +19,12 @@ type topicsView struct {
 	slab   *slab.Slab[Topic]
 	queues *slab.Slab[Queue]
 	copies *slab.Slab[newestCopy]
+
+	uniqueRules uniqueRules
 }
 
 func (t *Topics) freeze() topicsView {
-	return topicsView{t.slab.Freeze(), t.queues.Freeze(), t.copies.Freeze()}
+	return topicsView{t.slab.Freeze(), t.queues.Freeze(), t.copies.Freeze(), t.uniqueRules.copy()}
 }
 
 func (t *Topics) thaw() {
@@ -65,6 +67,9 @@ func (v *topicsView) rows(emit Emit) error {
 		if err := emit(codec.RowTopicRules, b); err != nil {
 			return err
 		}
+	}
+	if err := v.uniqueRules.rows(emit); err != nil {
+		return err
 	}
 	for _, row := range copyRows(v.slab, v.queues, v.copies) {
 		b = row.Append(b[:0])
@@ -116,6 +121,18 @@ func (t *Topics) loadTopic(r *codec.TopicRow) error {
 		y.Begin, y.Next = r.Queues[i].Begin, r.Queues[i].Next
 		t.messages += y.Next - y.Begin
 	}
+	return nil
+}
+
+func (t *Topics) loadUniqueRule(row []byte) error {
+	var r codec.UniqueRule
+	if err := r.Decode(row); err != nil {
+		return err
+	}
+	if _, ok := t.ids[r.Topic]; !ok {
+		return fmt.Errorf("unique rule for unknown topic %d", r.Topic)
+	}
+	t.applyUniqueRule(&r)
 	return nil
 }
 

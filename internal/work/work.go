@@ -67,20 +67,18 @@ type Options struct {
 
 // subscription is a topic that a group consumes.
 type subscription struct {
-	Topic       string             `json:"topic"`
-	Group       string             `json:"group"`
-	Concurrency int                `json:"concurrency"`
-	Rules       statedRules        `json:"rules"`
-	Priorities  bool               `json:"priorities"`
-	Retries     map[string]int     `json:"retries"` // by the tag of a message
-	Tasks       []string           `json:"tasks"`   // all tags that the process can run
-	Program     string             `json:"program"` // see declare.Schedule
-	UniqueForMs int64              `json:"unique_for_ms"`
-	UniqueUntil client.UniqueUntil `json:"unique_until"`
-	// StrictUnique ends the run if the topic's keys give less protection than the two fields above ask for.
-	StrictUnique bool             `json:"strict_unique"`
-	TimeoutsMs   map[string]int64 `json:"timeouts_ms"` // by the tag of a message
-	Steps        stepTags         `json:"steps"`
+	Topic       string                `json:"topic"`
+	Group       string                `json:"group"`
+	Concurrency int                   `json:"concurrency"`
+	Rules       statedRules           `json:"rules"`
+	Priorities  bool                  `json:"priorities"`
+	Retries     map[string]int        `json:"retries"` // by the tag of a message
+	Tasks       []string              `json:"tasks"`   // all tags that the process can run
+	Program     string                `json:"program"` // see declare.Schedule
+	statedKeys                        // of all Tasks, or without those of the topic
+	UniqueRules map[string]statedKeys `json:"unique_rules"` // by task; replaces statedKeys
+	TimeoutsMs  map[string]int64      `json:"timeouts_ms"`  // by the tag of a message
+	Steps       stepTags              `json:"steps"`
 
 	declared []client.DeclaredTask // see tasksOf
 }

@@ -91,14 +91,29 @@ def test_a_schedule_that_the_worker_may_not_see_does_not_take_its_name(project, 
     assert {row["name"]: row["topic"] for row in listed} == {"cleanup": "hidden", "cleanup.own": "own"}
 
 
-def test_a_worker_sets_unique_for_on_an_existing_topic(project, broker, sender):
+def test_a_worker_stores_the_unique_rule_of_each_task(project, broker, sender):
+    def stored():
+        topic = json.loads(broker.run("topic", "show", "tasks", "-o", "json"))
+        assert topic["unique_key_ms"] == 600_000
+        return {r["tag"]: (r.get("unique_for_ms"), r["unique_until"]) for r in topic.get("unique_rules", [])}
+
     project.write("""
-        app.configure_tasks(unique_for="2d")
+        app.configure_tasks(unique_until="started")
         app.task(name="mail")(lambda: None)
+        app.task(name="charge", unique_for="2d")(lambda: None)
     """)
     sender.send("tasks", {}, tag="mail")
     project.drain()
-    assert [row["unique_key_ms"] for row in rows(broker, "topic") if row["name"] == "tasks"] == [2 * 86_400_000]
+    assert stored() == {"mail": (None, "started"), "charge": (2 * 86_400_000, "window")}
+    for tag in ("mail", "charge"):
+        sender.send("tasks", {}, tag=tag, unique_key=tag)
+    project.write("""
+        app.task(name="mail", unique_until="ended")(lambda: None)
+        app.task(name="charge")(lambda: None)
+    """)
+    project.drain()
+    assert stored() == {"mail": (None, "ended")}
+    assert [sender.send("tasks", {}, tag=tag, unique_key=tag).duplicate for tag in ("mail", "charge")] == [False, True]
 
 
 def test_unique_until_lets_a_done_job_free_its_key(project, sender):
@@ -113,22 +128,9 @@ def test_unique_until_lets_a_done_job_free_its_key(project, sender):
         leasemq.App().configure_tasks(unique_until="done")
 
 
-@pytest.mark.parametrize("strict", [False, True])
-@pytest.mark.parametrize(
-    ("stated", "of_topic", "remedy"),
-    [
-        ('unique_for="1d"', ("--unique-until", "ended"), "leasemq topic update tasks --unique-until window"),
-        ('unique_until="ended"', ("--unique-for", "2s"), "leasemq topic update tasks --unique-for"),
-    ],
-)
-def test_a_worker_reports_keys_with_less_protection(project, broker, capfd, stated, of_topic, remedy, strict):
-    broker.run("topic", "create", "tasks", *of_topic)
-    project.write(f"""
-        app.configure_tasks({stated}, strict_unique={strict})
-        app.task(name="mail")(lambda: None)
-    """)
-    assert project.start("--until-empty").wait(PATIENCE) == (1 if strict else 0)
-    assert remedy in capfd.readouterr().err
+def test_strict_unique_is_refused():
+    with pytest.raises(TypeError, match="remove strict_unique"):
+        leasemq.App().configure_tasks(unique_for="1d", strict_unique=True)
 
 
 def test_a_task_can_have_an_interval(project, broker):

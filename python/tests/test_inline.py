@@ -210,10 +210,11 @@ def test_a_negative_delay_means_now(app, delay):
     ("until", "taken_after_start", "taken_after_end"),
     [("window", True, True), ("ended", True, False), ("started", False, False)],
 )
-def test_unique_until_frees_a_key(app, until, taken_after_start, taken_after_end):
-    app.configure_tasks(unique_until=until)
+@pytest.mark.parametrize("own", [False, True])
+def test_unique_until_frees_a_key(app, until, taken_after_start, taken_after_end, own):
+    app.configure_tasks(unique_until="started" if own else until)
 
-    @app.task
+    @app.task(unique_until=until if own else None)
     def sync(key: str) -> None:
         if key == "open":
             raise leasemq.Postpone("1h")

@@ -76,6 +76,22 @@ func (fr *Front) takeAction(r *request.Call, frame []byte) actionlog.Entry {
 // namedMessages is the most messages that one entry of the action log names.
 const namedMessages = 20
 
+// uniqueRuleChanges names the first few changes of r.
+func uniqueRuleChanges(r *protocol.PutUniqueRulesRequest) string {
+	const named = 5
+	var changes []string
+	for _, x := range r.Rules {
+		changes = append(changes, fmt.Sprintf("%q: %s", x.Tag, x))
+	}
+	for _, tag := range r.Removed {
+		changes = append(changes, fmt.Sprintf("%q: removed", tag))
+	}
+	if n := len(changes); n > named {
+		changes = append(changes[:named], fmt.Sprintf("%d more", n-named))
+	}
+	return strings.Join(changes, "; ")
+}
+
 // describeAction copies the arguments of a request into x. asked is the decoded body, or nil if decoding failed.
 func describeAction(x *actionlog.Entry, code protocol.Opcode, asked any) {
 	switch r := asked.(type) {
@@ -94,6 +110,8 @@ func describeAction(x *actionlog.Entry, code protocol.Opcode, asked any) {
 		if r.Create {
 			x.Action = "topic create"
 		}
+	case *protocol.PutUniqueRulesRequest:
+		x.Topic, x.Details = r.Topic, uniqueRuleChanges(r)
 	case *protocol.NameRequest:
 		switch code {
 		case protocol.OpDeleteGroup:

@@ -174,6 +174,9 @@ func rights() map[protocol.Opcode]func(*leader.Request) request.Right {
 		// The handler also checks the right to manage the group, if it changes a rule.
 		protocol.OpStateRules: named(consume, group, func(r *protocol.GroupRequest) string { return r.Name }),
 
+		protocol.OpPutUniqueRules:  named(manage, topic, func(r *protocol.PutUniqueRulesRequest) string { return r.Topic }),
+		protocol.OpListUniqueRules: named(look, topic, func(r *protocol.NameRequest) string { return r.Name }),
+
 		protocol.OpResetGroup: func(o *leader.Request) request.Right {
 			r := o.Args.(*protocol.ResetGroupRequest)
 			return request.Right{Action: manageOrLook(r.DryRun), Of: group, Name: r.Group}

@@ -68,6 +68,20 @@ func (ad *admin) handleCreateTopic(o *request.Request, r *protocol.CreateTopicRe
 	o.Refused(err)
 }
 
+// stating wraps the handler of a request that can state the unique key time of a topic, so that this is noted.
+func stating[R any](ad *admin, handle func(*request.Request, R), stated func(R) (topic string, forMs uint32)) func(*request.Request, R) {
+	return func(o *request.Request, r R) {
+		topic, forMs := stated(r) // before the handler fills in a default
+		_, exists := ad.State.Topics.Named(topic)
+		before := ad.Log.Appended()
+		handle(o, r)
+		// Once a part is appended, the rest must not be refused.
+		if forMs != 0 && o.Status == protocol.OK && (ad.Log.Appended() != before || ad.Tx.Admit(node.NewState(node.SmallRecordBytes)) == nil) {
+			ad.sender.NoteStatedTime(topic, forMs, !exists)
+		}
+	}
+}
+
 func (ad *admin) updateTopic(o *request.Request, r *protocol.UpdateTopicRequest) {
 	t := ad.State.Topics
 	slot, ok := ad.Topic(o, r.Name)

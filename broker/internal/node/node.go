@@ -73,6 +73,7 @@ type Reader struct {
 	Journal interface {
 		WallMs(mono time.Duration) int64
 		SegmentBytes() uint64
+		Format() uint32
 	}
 	Log interface {
 		First() uint64

@@ -35,6 +35,17 @@ func (qs *Queries) showKeyQueues(o *request.Request, r *protocol.NameRequest) {
 	}
 }
 
+func (qs *Queries) listUniqueRules(o *request.Request, r *protocol.NameRequest) {
+	slot, ok := qs.TopicWithUniqueRules(o, r.Name)
+	if !ok {
+		return
+	}
+	t := qs.State.Topics
+	a := protocol.ListUniqueRulesAnswer{Topic: t.UniqueRuleOf(t.At(slot), 0), Rules: t.UniqueRules(t.At(slot).ID)}
+	slices.SortFunc(a.Rules, func(a, b protocol.UniqueRule) int { return cmp.Compare(a.Tag, b.Tag) })
+	o.Reply(&a)
+}
+
 // neededCopies returns how many messages of a queue exist only as copies that retention made for a group. The state
 // keeps a copy until its segment is deleted, but nothing can read it once all groups have finished it. The result is
 // therefore capped at the number of messages that the groups have not finished.

@@ -68,7 +68,7 @@ func NoteKeyRule(m *Mux, topic string, rule declare.KeyRule) {
 	m.keyRules[topic] = append(m.keyRules[topic], rule)
 }
 
-// Keys returns what the tasks of a topic state about unique keys.
-func Keys(mux interface{ info() *Mux }, topic string) declare.Keys {
-	return declare.Keys{Topic: topic, Rules: mux.info().keyRules[topic]}
+// KeyRules returns what each task of a topic states about unique keys. The caller must not change the slice.
+func KeyRules(mux interface{ info() *Mux }, topic string) []declare.KeyRule {
+	return mux.info().keyRules[topic]
 }

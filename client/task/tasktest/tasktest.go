@@ -159,11 +159,13 @@ func (q *Queue) store(m *client.Message) (client.SendResult, error) {
 
 // holdsKey reports whether a job still makes a send with its unique key a duplicate. The caller holds q.mu.
 func (q *Queue) holdsKey(e *entry) bool {
-	topic, err := taskinfo.Keys(q.mux, e.stored.Topic).Options()
-	if err != nil {
-		q.t.Errorf("tasktest: %v", err)
+	var until client.UniqueUntil
+	for _, rule := range taskinfo.KeyRules(q.mux, e.stored.Topic) {
+		if rule.Task == e.Task {
+			until = rule.Until
+		}
 	}
-	switch topic.UniqueUntil {
+	switch until {
 	case client.UniqueUntilStarted:
 		return len(e.Attempts) == 0 && (e.State == delayed || e.State == ready)
 	case client.UniqueUntilEnded:

@@ -359,6 +359,13 @@ func (d *describer) others(l *Line, rec codec.StateRecord) {
 		}
 	case *codec.TopicRules:
 		d.topicRules(l, &t, r)
+	case *codec.UniqueRule:
+		l.Topic = d.names.topic(r.Topic)
+		if rule := (protocol.UniqueRule{Until: protocol.UniqueUntil(r.Until), ForMs: r.ForMs}); r.Removed {
+			fmt.Fprintf(&t, "tag %q: removed", r.Tag)
+		} else {
+			fmt.Fprintf(&t, "tag %q: %s", r.Tag, rule)
+		}
 	case *codec.Group:
 		d.group(l, &t, r.Op, r.ID)
 	case *codec.GroupRules:

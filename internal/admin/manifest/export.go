@@ -71,7 +71,7 @@ func (e *exporter) writeTopics(ctx context.Context) error {
 			continue // as the broker has created it
 		}
 		e.line(1, "%s:", quote(name))
-		e.fields(2, t.fields())
+		e.fields(2, slices.DeleteFunc(t.fields(), func(f field) bool { return f == noKeyLimit }))
 	}
 	return nil
 }

@@ -72,15 +72,22 @@ func quantityText(unit protocol.Unit, value uint64) string {
 
 // topicState is what a manifest can set of a topic.
 type topicState struct {
-	queues      uint16 // of each level, if the topic has priorities
-	uniqueKeyMs uint32
-	rules       protocol.TopicRules
+	queues        uint16 // of each level, if the topic has priorities
+	uniqueKeyMs   uint32
+	rules         protocol.TopicRules
+	unlimitedKeys bool // uniqueKeyMs was not stated, and does not limit a key
 }
+
+// noKeyLimit appears only in a plan. A manifest says the same by omitting the key.
+var noKeyLimit = field{"unique-for", "no limit"}
 
 func (t topicState) fields() []field {
 	fields := []field{
 		{"queues", strconv.Itoa(int(t.queues))},
 		{"unique-for", protocol.TextOfMs(uint64(t.uniqueKeyMs))},
+	}
+	if t.unlimitedKeys {
+		fields[1] = noKeyLimit
 	}
 	for i := range protocol.TopicRuleTable {
 		x := &protocol.TopicRuleTable[i]

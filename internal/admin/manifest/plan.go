@@ -155,6 +155,7 @@ func (p *planner) planTopic(t topic) {
 	want := topicState{queues: cmp.Or(t.queues, have.queues), rules: have.rules.With(t.rules)}
 	until := want.rules.UniqueUntil
 	want.uniqueKeyMs = cmp.Or(t.uniqueKeyMs, have.rules.UniqueUntil.UniqueKeyMsAfter(until, have.uniqueKeyMs))
+	want.unlimitedKeys = t.uniqueKeyMs == 0 && until != protocol.UniqueUntilWindow && (have.unlimitedKeys || want.uniqueKeyMs != have.uniqueKeyMs)
 	if isDeadLetterTopic(t.name) && until != protocol.UniqueUntilWindow {
 		p.add(t.line, "topic %s holds dead letters, so its unique-until must be window", t.name)
 	}
@@ -173,13 +174,13 @@ func (p *planner) planTopic(t topic) {
 	}
 	p.topics[t.name] = want
 	c.run = func(ctx context.Context) (err error) {
-		o := client.TopicOptions{Queues: int(want.queues), UniqueKeyFor: time.Duration(want.uniqueKeyMs) * time.Millisecond}
+		o := client.TopicOptions{Queues: int(want.queues), UniqueKeyFor: time.Duration(t.uniqueKeyMs) * time.Millisecond}
 		if until != have.rules.UniqueUntil { // in the same request, or the broker would choose the unique key time
 			o.UniqueUntil = client.UniqueUntil(until.String())
 		}
 		if !exists {
 			err = p.client.CreateTopicWith(ctx, t.name, o)
-		} else if want.queues != have.queues || want.uniqueKeyMs != have.uniqueKeyMs || o.UniqueUntil != "" {
+		} else if want.queues != have.queues || want.uniqueKeyMs != have.uniqueKeyMs || want.unlimitedKeys != have.unlimitedKeys || o.UniqueUntil != "" {
 			err = p.client.UpdateTopicWith(ctx, t.name, o)
 		}
 		if err == nil && len(changed) > 0 {

@@ -3,6 +3,7 @@ package manifest
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/leasemq/leasemq/client"
@@ -17,10 +18,21 @@ func (b Broker) readTopics(ctx context.Context) (map[string]topicState, error) {
 			return err
 		}
 		rules, err := b.Client.TopicRules(ctx)
-		for _, t := range list {
-			topics[t.Name] = topicState{cmp.Or(uint16(rules[t.ID].LevelQueues), t.Queues), t.UniqueKeyMs, rules[t.ID]}
+		if err != nil {
+			return err
 		}
-		return err
+		for _, t := range list {
+			state := topicState{queues: cmp.Or(uint16(rules[t.ID].LevelQueues), t.Queues), uniqueKeyMs: t.UniqueKeyMs, rules: rules[t.ID]}
+			if state.rules.UniqueUntil != protocol.UniqueUntilWindow {
+				unique, err := b.Client.UniqueRules(ctx, t.Name)
+				if err != nil && !errors.Is(err, client.ErrUnsupported) && !errors.Is(err, client.ErrTopicNotFound) {
+					return err
+				}
+				state.unlimitedKeys = err == nil && unique.Topic.ForMs == 0
+			}
+			topics[t.Name] = state
+		}
+		return nil
 	})
 	if err != nil {
 		return nil, fmt.Errorf("listing the topics: %w", err)

@@ -51,8 +51,10 @@ func (t *Table) Hash() uint64 {
 			continue
 		}
 		put(uint64(k.id), uint64(k.count))
-		for i := k.list.head; i != 0; i = t.keys.At(i).next {
-			e := t.keys.At(i)
+		for i, e := range k.all(t.keys) {
+			if e.class != 0 {
+				put(uint64(e.class))
+			}
 			put(e.hash[0], e.hash[1], uint64(e.expiresMs), uint64(e.queue)<<32|uint64(e.epoch), e.offset, e.position)
 			if job := t.jobAt(i); !job.isPlain() {
 				put(job.TagHash, job.Number)
@@ -178,10 +180,10 @@ func (t *Table) auditKeys() error {
 			continue
 		}
 		k := t.topics.At(slot)
-		if err := auditList(t.keys, &k.list, int(k.count), func(e *key) bool { return e.topic == slot }); err != nil {
+		if err := t.auditClasses(slot); err != nil {
 			return fmt.Errorf("keys of topic %d: %w", k.id, err)
 		}
-		for i := k.list.head; i != 0; i = t.keys.At(i).next {
+		for i := range k.all(t.keys) {
 			h := t.keys.At(i).hash
 			if tag := t.index.tag(slot, h); t.findKey(slot, h, tag) != i || t.index.link(i).tag != tag {
 				return fmt.Errorf("key %016x%016x of topic %d is missing from the index", h[1], h[0], k.id)
@@ -199,7 +201,7 @@ func (t *Table) auditKeys() error {
 			return fmt.Errorf("topic %d is at slot %d, not %d", k.id, slot, t.byTopic[k.id])
 		}
 		if k.count > 0 && (int(k.heapIndex) >= len(t.expiry) ||
-			t.expiry[k.heapIndex] != topicExpiry{t.keys.At(k.list.head).expiresMs, k.id, slot}) {
+			t.expiry[k.heapIndex] != topicExpiry{t.keys.At(k.next).expiresMs, k.id, slot}) {
 			return fmt.Errorf("topic %d is not in the heap at %d", k.id, k.heapIndex)
 		}
 	}

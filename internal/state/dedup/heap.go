@@ -1,7 +1,7 @@
 package dedup
 
 // topicExpiry is an element of Table.expiry, the min-heap of topics that have keys. Topics are ordered by the expiry of
-// their oldest key. Ties go to the lower topic id, so the top of the heap does not depend on the order of insertion.
+// their next key. Ties go to the lower topic id, so the top of the heap does not depend on the order of insertion.
 type topicExpiry struct {
 	expiresMs int64
 	topic     uint32
@@ -15,15 +15,15 @@ func (o topicExpiry) before(p topicExpiry) bool {
 // heapAdd adds the topic in slot, which has just received its first key, to the expiry heap.
 func (t *Table) heapAdd(slot uint32) {
 	k := t.topics.At(slot)
-	t.expiry = append(t.expiry, topicExpiry{t.keys.At(k.list.head).expiresMs, k.id, slot})
+	t.expiry = append(t.expiry, topicExpiry{t.keys.At(k.next).expiresMs, k.id, slot})
 	t.heapUp(len(t.expiry) - 1)
 }
 
-// heapUpdate restores the order of the expiry heap after the oldest key of the topic in slot has changed.
+// heapUpdate restores the order of the expiry heap after the next key of the topic in slot has changed.
 func (t *Table) heapUpdate(slot uint32) {
 	k := t.topics.At(slot)
 	i := int(k.heapIndex)
-	if expiresMs := t.keys.At(k.list.head).expiresMs; expiresMs != t.expiry[i].expiresMs {
+	if expiresMs := t.keys.At(k.next).expiresMs; expiresMs != t.expiry[i].expiresMs {
 		t.expiry[i].expiresMs = expiresMs
 		t.heapFix(i)
 	}

@@ -153,8 +153,7 @@ func (v *View) eachJob(visit func(topic uint32, k *key, job *storedJob) error) e
 	}
 	for _, slot := range v.topicSlots() {
 		topic := v.topics.At(slot)
-		for i := topic.list.head; i != 0; i = v.keys.At(i).next {
-			k := v.keys.At(i)
+		for _, k := range topic.all(v.keys) {
 			if k.job == 0 {
 				continue
 			}

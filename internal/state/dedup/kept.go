@@ -5,13 +5,14 @@ import (
 	"math"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/container/slab"
 )
 
 // An expired key no longer deduplicates, but clients still search for its job by it. Eviction therefore keeps the keys
 // of unfinished jobs. They stay in the index, and move from their topic's list to the list Table.kept, which later
 // records sweep.
 //
-// Only HolderOf sees what this file stores, and no record's effect depends on it. It is thus not part of Table.Hash,
+// Only HolderOf and Find see what this file stores, and no record's effect depends on it. It is thus not part of Table.Hash,
 // each node may limit it by its own memory, and a snapshot of an older format omits it.
 
 const (
@@ -31,6 +32,8 @@ type keptKeys struct {
 	list
 	count, limit int
 	isNeeded     func(topic uint32, m Holder, isCrowded bool) bool
+	outlasts     func(topic uint32, m Holder, tagHash uint64) bool
+	taken        int    // keys of existing topics that are marked as taken (taken.go)
 	pinned       int    // keys that must be kept, whether they have expired or not (replace.go)
 	lost         uint64 // keys that were needed, but exceeded the limit
 
@@ -55,8 +58,9 @@ func (t *Table) KeepExpired(limit int, isNeeded func(topic uint32, m Holder, isC
 	t.kept.limit, t.kept.isNeeded = limit, isNeeded
 }
 
-// KeptKeys returns the number of expired keys that are kept, and how many this table could not keep for lack of room.
-func (t *Table) KeptKeys() (kept int, lost uint64) { return t.kept.count, t.kept.lost }
+// KeptKeys returns the number of expired keys that are kept only for searches, and how many this table could not keep for
+// lack of room.
+func (t *Table) KeptKeys() (kept int, lost uint64) { return t.kept.count - t.kept.taken, t.kept.lost }
 
 // HolderOf returns the newest message with a unique key. ok is false if the table no longer has the key.
 func (t *Table) HolderOf(topic uint32, h KeyHash) (id codec.MessageID, m Holder, ok bool) {
@@ -89,20 +93,26 @@ func (t *Table) expireKey(i uint32) {
 		return
 	}
 	t.kept.sinceSweep++
-	held := int(topic.kept)
-	share := (t.kept.limit - t.kept.count + held) / 2
+	if t.kept.outlasts != nil && t.kept.outlasts(topic.id, m, t.jobAt(i).TagHash) {
+		t.keepKey(i, true)
+		return
+	}
+	held := int(topic.kept) - int(topic.taken)
+	share := (t.kept.limit - t.kept.count + t.kept.taken + held) / 2
 	if !t.isPinned(k) && (held >= share || held >= share/2 && !t.kept.isNeeded(topic.id, m, true)) {
 		t.kept.lost++
 		t.removeKey(i)
 		return
 	}
-	t.keepKey(i)
+	t.keepKey(i, false)
 }
 
-func (t *Table) keepKey(i uint32) {
+func (t *Table) keepKey(i uint32, isTaken bool) {
 	t.unlistKey(i)
 	k := t.keys.Mut(i)
-	if k.job != 0 {
+	if isTaken {
+		t.markTaken(i)
+	} else if k.job != 0 {
 		if m := k.holder(t.jobs); m.Number == 0 { // the message will not move again
 			k.queue, k.offset = m.Queue, m.Offset
 			t.setJob(i, Job{})
@@ -123,6 +133,9 @@ func (t *Table) unlistKept(i uint32) {
 	t.kept.count--
 	slot := t.keys.At(i).topic
 	t.topics.Mut(slot).kept--
+	if t.keys.At(i).isTaken {
+		t.countTaken(slot, -1)
+	}
 	t.freeIfDroppedAndEmpty(slot)
 }
 
@@ -148,14 +161,18 @@ func (t *Table) sweepKept(wallMs int64) {
 	}
 }
 
+func (k *key) holderRow(topic uint32, jobs *slab.Slab[storedJob]) codec.KeyHolderRow {
+	m := k.holder(jobs)
+	return codec.KeyHolderRow{Topic: topic, Hash: k.hash, Number: m.Number, Place: codec.StoredPlace{
+		Queue: m.Queue, Epoch: k.epoch, Offset: m.Offset, Position: k.position,
+	}}
+}
+
 // holderRows emits a row for each key that follows a delayed message, and then for each kept key.
 func (v *View) holderRows(emit func(kind codec.RowKind, row []byte) error) error {
 	var buffer []byte
 	emitKey := func(topic uint32, k *key) error {
-		m := k.holder(v.jobs)
-		row := codec.KeyHolderRow{Topic: topic, Hash: k.hash, Number: m.Number, Place: codec.StoredPlace{
-			Queue: m.Queue, Epoch: k.epoch, Offset: m.Offset, Position: k.position,
-		}}
+		row := k.holderRow(topic, v.jobs)
 		buffer = row.Append(buffer[:0])
 		return emit(codec.RowKeyHolder, buffer)
 	}
@@ -183,11 +200,11 @@ func (t *Table) loadHolder(row []byte) error {
 		return fmt.Errorf("dedup: the holder of key %016x%016x of topic %d appears twice", r.Hash[1], r.Hash[0], r.Topic)
 	case i != 0:
 		t.follow(i, r.Number, r.Place.Queue, r.Place.Offset)
-	case t.kept.count >= t.kept.limit && r.Number == 0: // from a node with more memory; a delayed one may be pinned
+	case t.kept.count-t.kept.taken >= t.kept.limit && r.Number == 0: // from a node with more memory; a delayed one may be pinned
 		t.kept.lost++
 	default:
 		i = t.addLoadedKey(r.Topic, r.Hash, r.Place, 0)
-		if t.keepKey(i); r.Number != 0 {
+		if t.keepKey(i, r.Number != 0); r.Number != 0 {
 			t.follow(i, r.Number, r.Place.Queue, r.Place.Offset)
 		}
 	}
@@ -201,12 +218,18 @@ func (t *Table) auditKept() error {
 	if i := t.kept.next; i != 0 && (!t.keys.Used(i) || !t.keys.At(i).isKept()) {
 		return fmt.Errorf("the next sweep begins at key %d, which is not kept", i)
 	}
-	counts := map[uint32]uint32{}
+	counts, taken := map[uint32]uint32{}, 0
 	for i := t.kept.head; i != 0; i = t.keys.At(i).next {
 		k := t.keys.At(i)
+		if k.isTaken && !t.topics.At(k.topic).dropped {
+			taken++
+		}
 		if counts[k.topic]++; !t.topics.Used(k.topic) || t.findKey(k.topic, k.hash, t.index.tag(k.topic, k.hash)) != i {
 			return fmt.Errorf("kept key %016x%016x has no topic, or is missing from the index", k.hash[1], k.hash[0])
 		}
+	}
+	if taken != t.kept.taken {
+		return fmt.Errorf("%d kept keys are taken, but %d are counted", taken, t.kept.taken)
 	}
 	for slot := range t.topics.End() {
 		if t.topics.Used(slot) && t.topics.At(slot).kept != counts[slot] {

@@ -24,13 +24,17 @@ func Hash(uniqueKey []byte) KeyHash {
 // to follow.
 type topicKeys struct {
 	id          uint32
-	list        list   // its keys, oldest first
-	count       uint32 // of the keys in list
+	count       uint32 // of the keys in lists
+	next        uint32 // the key that eviction looks at; see findNext
+	taken       int32  // number of its kept keys that are taken (taken.go)
 	kept        uint32 // number of its keys in Table.kept
 	pinned      int32  // number of its pinned keys (replace.go)
 	heapIndex   uint32 // index in Table.expiry, while it has keys and is not dropped; derived
 	dropped     bool
 	nextDropped uint32 // next topic in the list at Table.firstDropped
+
+	classes uint64           // has a bit for each list that is not empty
+	lists   [numClasses]list // its keys by class (classes.go), oldest first
 }
 
 // key is one unique key, with the place of the message that holds it.
@@ -43,6 +47,8 @@ type key struct {
 	epoch     uint32
 	links     // links in its topic's list, or in Table.kept
 	queue     uint16
+	class     uint8
+	isTaken   bool
 	job       uint32 // slot in Table.jobs, or 0 for the zero Job
 }
 
@@ -100,16 +106,26 @@ func (t *Table) findKey(slot uint32, h KeyHash, tag uint32) uint32 {
 // held is the topic's number of keys. waitMs is 0 if there is room, and otherwise the time until a key expires.
 func (t *Table) KeyRoom(topic uint32, wallMs int64, limit int) (held int, waitMs int64) {
 	slot := t.topicOf(topic)
+	var taken int
+	var next uint32
 	if slot != 0 {
-		held = int(t.topics.At(slot).count)
+		x := t.topics.At(slot)
+		held, taken, next = int(x.count)+int(x.taken), int(x.taken), x.next
 	}
-	if held < limit-t.liveKeys {
+	if held < limit-t.Keys() {
 		return held, 0
 	}
+	if t.kept.taken > 0 && t.kept.isSweepDue(wallMs) { // no record sweeps while all sends are refused
+		t.sweepKept(wallMs)
+		return t.KeyRoom(topic, wallMs, limit)
+	}
 	oldest := int64(math.MaxInt64)
-	if held > 0 {
-		oldest = t.keys.At(t.topics.At(slot).list.head).expiresMs
-	} else if len(t.expiry) > 0 {
+	switch {
+	case t.kept.taken > 0 && taken >= limit-t.kept.taken: // an eviction may only add to the taken keys
+		return held, takenRetryMs
+	case next != 0:
+		oldest = t.keys.At(next).expiresMs
+	case len(t.expiry) > 0:
 		oldest = t.expiry[0].expiresMs
 	}
 	return held, max(0, oldest-wallMs) // if a key has expired, the new record evicts it
@@ -132,16 +148,16 @@ func (t *Table) CheckKey(topic uint32, h KeyHash, wallMs int64) (Verdict, Place)
 // ApplyKey records that a message with a unique key was stored at a place. CheckKey must have found the key Fresh. The
 // key expires at wallMs + windowMs. If windowMs is not positive, nothing is recorded.
 func (t *Table) ApplyKey(topic uint32, h KeyHash, at Place, windowMs int64, wallMs int64) {
-	t.applyKey(topic, h, at, windowMs, wallMs, false)
+	t.applyKey(topic, h, at, Window{Ms: windowMs}, wallMs, false)
 }
 
 // TakeKey is ApplyKey for a key that another message may still hold.
-func (t *Table) TakeKey(topic uint32, h KeyHash, at Place, windowMs int64, wallMs int64) {
-	t.applyKey(topic, h, at, windowMs, wallMs, true)
+func (t *Table) TakeKey(topic uint32, h KeyHash, at Place, w Window, wallMs int64) {
+	t.applyKey(topic, h, at, w, wallMs, true)
 }
 
-func (t *Table) applyKey(topic uint32, h KeyHash, at Place, windowMs int64, wallMs int64, mayBeHeld bool) {
-	if windowMs <= 0 {
+func (t *Table) applyKey(topic uint32, h KeyHash, at Place, w Window, wallMs int64, mayBeHeld bool) {
+	if w.Ms <= 0 {
 		return
 	}
 	slot := t.topicOf(topic)
@@ -163,13 +179,14 @@ func (t *Table) applyKey(topic uint32, h KeyHash, at Place, windowMs int64, wall
 		slot = t.addTopic(topic)
 		tag = t.index.tag(slot, h)
 	}
-	expiresMs := wallMs + windowMs
+	expiresMs := wallMs + w.Ms
 	if expiresMs < wallMs {
 		expiresMs = math.MaxInt64
 	}
 	epoch, position := at.ID.Parts()
 	t.addKey(tag, key{
 		hash: h, topic: slot, expiresMs: expiresMs, queue: at.Queue, offset: at.Offset, epoch: epoch, position: position,
+		class: w.class(),
 	})
 }
 
@@ -198,9 +215,15 @@ func (t *Table) addKey(tag uint32, k key) uint32 {
 	t.liveKeys++
 	topic := t.topics.Mut(k.topic)
 	topic.count++
-	pushBack(t.keys, &topic.list, i)
-	if topic.list.head == i {
+	pushBack(t.keys, &topic.lists[k.class], i)
+	if topic.lists[k.class].head != i {
+		return i
+	}
+	topic.classes |= 1 << k.class
+	if topic.next = topic.findNext(t.keys); topic.count == 1 {
 		t.heapAdd(k.topic)
+	} else {
+		t.heapUpdate(k.topic)
 	}
 	return i
 }
@@ -221,24 +244,30 @@ func (t *Table) removeKey(i uint32) {
 
 // unlistKey removes key i from its topic's list, and updates the expiry heap.
 func (t *Table) unlistKey(i uint32) {
-	slot := t.keys.At(i).topic
+	slot, class := t.keys.At(i).topic, t.keys.At(i).class
 	topic := t.topics.Mut(slot)
-	first := topic.list.head == i
-	unlink(t.keys, &topic.list, i)
+	first := topic.lists[class].head == i
+	unlink(t.keys, &topic.lists[class], i)
 	topic.count--
+	if topic.lists[class].head == 0 {
+		topic.classes &^= 1 << class
+	}
+	if first {
+		topic.next = topic.findNext(t.keys)
+	}
 	if topic.dropped {
 		return
 	}
 	t.liveKeys--
 	switch {
-	case topic.list.head == 0:
+	case topic.count == 0:
 		t.heapRemove(slot)
 	case first:
 		t.heapUpdate(slot)
 	}
 }
 
-// evictKeys evicts up to evictPerRecord expired keys. It looks only at the oldest key of each topic, so an expired key
+// evictKeys evicts up to evictPerRecord expired keys. It looks only at the oldest key of each list, so an expired key
 // that follows an unexpired one keeps its memory for now. CheckKey still treats it as free.
 func (t *Table) evictKeys(wallMs int64) {
 	if t.kept.isSweepDue(wallMs) {
@@ -248,7 +277,7 @@ func (t *Table) evictKeys(wallMs int64) {
 		if len(t.expiry) == 0 || t.expiry[0].expiresMs > wallMs {
 			return
 		}
-		oldest := t.topics.At(t.expiry[0].slot).list.head
+		oldest := t.topics.At(t.expiry[0].slot).next
 		if t.evictions++; t.evictions%prefetchKeys == 0 {
 			t.prefetchChains(oldest)
 		}
@@ -283,6 +312,7 @@ func (t *Table) DropTopic(topic uint32) {
 	delete(t.byTopic, topic)
 	t.lastTopicSlot = 0
 	k := t.topics.Mut(slot)
+	t.kept.taken -= int(k.taken)
 	if k.dropped = true; k.count == 0 {
 		t.freeIfDroppedAndEmpty(slot)
 		return
@@ -301,7 +331,7 @@ func (t *Table) freeDroppedKeys() {
 			return
 		}
 		k := t.topics.At(slot)
-		if t.removeKey(k.list.head); t.topics.At(slot).count == 0 {
+		if t.removeKey(k.next); t.topics.At(slot).count == 0 {
 			t.firstDropped = t.topics.At(slot).nextDropped
 			t.freeIfDroppedAndEmpty(slot)
 		}

@@ -182,7 +182,7 @@ func TestTheOldestOfManyTopics(t *testing.T) {
 		}
 		for slot := range table.topics.End() {
 			if table.topics.Used(slot) && table.topics.At(slot).count > 0 && !table.topics.At(slot).dropped {
-				if k := table.keys.At(table.topics.At(slot).list.head); k.expiresMs <= nowMs {
+				if k := table.keys.At(table.topics.At(slot).next); k.expiresMs <= nowMs {
 					t.Fatalf("a key that expired at %d is there at %d", k.expiresMs, nowMs)
 				}
 			}

@@ -14,10 +14,10 @@ import (
 //
 //   - The idle producers, and then the producers with chunks.
 //   - The chunks, in the order of the eviction queue.
-//   - The keys, topic by topic, oldest first.
+//   - The keys, topic by topic and class by class, oldest first.
 //   - The producers with a single message, oldest first.
 //   - The jobs of keys.
-//   - The holders of keys.
+//   - The holders of keys, their records, and the taken keys.
 //
 // Snapshots of format version 1 have no rows for single messages. They store such a message as a chunk.
 
@@ -84,16 +84,8 @@ func (v *View) Rows(emit func(kind codec.RowKind, row []byte) error) error {
 		}
 	}
 	for _, slot := range v.topicSlots() {
-		k := v.topics.At(slot)
-		for i := k.list.head; i != 0; i = v.keys.At(i).next {
-			e := v.keys.At(i)
-			row := codec.UniqueKeyRow{Topic: k.id, Hash: e.hash, ExpiresMs: e.expiresMs, Place: codec.StoredPlace{
-				Queue: e.queue, Epoch: e.epoch, Offset: e.offset, Position: e.position,
-			}}
-			buffer = row.Append(buffer[:0])
-			if err := emit(codec.RowUniqueKey, buffer); err != nil {
-				return err
-			}
+		if err := v.keyRows(v.topics.At(slot), emit); err != nil {
+			return err
 		}
 	}
 	for i := v.sent; i != 0; i = v.singles.At(i).next {
@@ -112,7 +104,10 @@ func (v *View) Rows(emit func(kind codec.RowKind, row []byte) error) error {
 	if err := v.holderRows(emit); err != nil {
 		return err
 	}
-	return v.recordRows(emit)
+	if err := v.recordRows(emit); err != nil {
+		return err
+	}
+	return v.takenRows(emit)
 }
 
 // topicSlots returns the slots of the topics that have keys and are not dropped, sorted by topic id.
@@ -149,6 +144,10 @@ func (t *Table) Load(kind codec.RowKind, row []byte) error {
 	if t.loading == 0 && t.Producers()+t.topics.Len() != 0 {
 		return fmt.Errorf("dedup: cannot load a row of kind %d into a table that is not empty", kind)
 	}
+	if kind == codec.RowKeyClass && t.loading <= codec.RowUniqueKey {
+		t.loading = codec.RowUniqueKey
+		return t.loadClass(row)
+	}
 	if kind < t.loading {
 		return fmt.Errorf("dedup: a row of kind %d must not follow one of kind %d", kind, t.loading)
 	}
@@ -170,6 +169,8 @@ func (t *Table) Load(kind codec.RowKind, row []byte) error {
 		return t.loadHolder(row)
 	case codec.RowKeyRecord:
 		return t.loadRecord(row)
+	case codec.RowTakenKey:
+		return t.loadTaken(row)
 	}
 	return fmt.Errorf("dedup: row of unknown kind %d", kind)
 }
@@ -263,9 +264,11 @@ func (t *Table) addLoadedKey(topic uint32, h KeyHash, at codec.StoredPlace, expi
 	if slot == 0 {
 		slot = t.addTopic(topic)
 	}
-	return t.addKey(t.index.tag(slot, h), key{
-		hash: h, topic: slot, expiresMs: expiresMs, queue: at.Queue, offset: at.Offset, epoch: at.Epoch, position: at.Position,
-	})
+	k := key{hash: h, topic: slot, expiresMs: expiresMs, queue: at.Queue, offset: at.Offset, epoch: at.Epoch, position: at.Position}
+	if t.loadingClass.Topic == topic {
+		k.class = t.loadingClass.Class
+	}
+	return t.addKey(t.index.tag(slot, h), k)
 }
 
 // Loaded completes the loading of a snapshot. It returns an error if the row of a producer contradicts its chunks.

@@ -30,8 +30,9 @@
 // # Unique keys
 //
 // A message may carry a unique key (keys.go), which is identified by its topic and its SipHash-128. The key expires at
-// the time stamp of its record plus the topic's deduplication window. Before that, only FreeKey, ForgetKey, TakeKey
-// and DropTopic remove it. An expired key can be kept for searches (kept.go) and replacements (replace.go).
+// the time stamp of its record plus its window (classes.go). Before that, only FreeKey, ForgetKey, TakeKey
+// and DropTopic remove it. An expired key can be kept for searches (kept.go), for replacements (replace.go), and because its
+// job still holds it (taken.go).
 //
 // # Costs and locking
 //
@@ -146,7 +147,8 @@ type Table struct {
 	lastTopic     uint32 // topic id of the latest lookup
 	lastTopicSlot uint32 // slot of lastTopic, or 0 if the cache is empty
 
-	loading codec.RowKind // kind of the latest snapshot row, or 0 if no snapshot is being loaded
+	loading      codec.RowKind     // kind of the latest snapshot row, or 0 if no snapshot is being loaded
+	loadingClass codec.KeyClassRow // the latest such row
 
 	// OnViolation, if not nil, is called when the precondition of a record does not hold. The record is ignored and
 	// counted in Violations.
@@ -215,8 +217,9 @@ func (t *Table) ProducerRoom(id uint64, wallMs int64, limit int) (waitMs int64) 
 	return max(1, min(t.queueHeadMs, wallMs)+keepMs-wallMs)
 }
 
-// Keys returns the number of unique keys of all existing topics, including expired keys that have not been evicted yet.
-func (t *Table) Keys() int { return t.liveKeys }
+// Keys returns the number of unique keys of all existing topics, including expired keys that are taken or have not been
+// evicted yet.
+func (t *Table) Keys() int { return t.liveKeys + t.kept.taken }
 
 // Violations returns the number of records whose precondition did not hold.
 func (t *Table) Violations() uint64 { return t.violations }

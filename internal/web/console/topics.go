@@ -66,7 +66,10 @@ func topics(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 			Priorities: rules[x.ID].LevelQueues != 0,
 		}
 		if until := rules[x.ID].UniqueUntil; until != protocol.UniqueUntilWindow {
-			rows[i].Unique = until.String() + ", at most " + protocol.TextOfMs(uint64(x.UniqueKeyMs))
+			rows[i].Unique = until.String()
+			if unique, err := broker.UniqueRules(ctx, x.Name); err != nil || unique.Topic.ForMs != 0 { // an older broker has a limit
+				rows[i].Unique += ", at most " + protocol.TextOfMs(uint64(x.UniqueKeyMs))
+			}
 		}
 	}
 	chosen, err := choose(rows, q)

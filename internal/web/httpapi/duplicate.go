@@ -103,7 +103,7 @@ func (x *exchange) differingParts(ctx context.Context, first *client.SendResult,
 	if len(parts) == 0 {
 		return nil, nil
 	}
-	if joins, err := x.topicJoinsJobs(ctx); joins || err != nil {
+	if joins, err := x.joinsJobs(ctx, stored.Tag()); joins || err != nil {
 		return nil, err
 	}
 	return parts, nil
@@ -153,7 +153,19 @@ func readQueued(ctx context.Context, c *client.Client, m *client.MessageStatus) 
 	return nil, ctx.Err()
 }
 
-// topicJoinsJobs reports whether the topic keeps one job per key, which callers with different bodies share on purpose.
+// joinsJobs reports whether the topic keeps one job with a tag per key, which callers with different bodies share on purpose.
+func (x *exchange) joinsJobs(ctx context.Context, tag string) (bool, error) {
+	rules, err := x.login.client.UniqueRules(ctx, x.topic)
+	switch {
+	case errors.Is(err, client.ErrUnsupported):
+		return x.topicJoinsJobs(ctx)
+	case errors.Is(err, client.ErrTopicNotFound):
+		return false, nil
+	}
+	return rules.Of(tag).Until != protocol.UniqueUntilWindow, err
+}
+
+// topicJoinsJobs is joinsJobs for a broker without rules per tag.
 func (x *exchange) topicJoinsJobs(ctx context.Context) (bool, error) {
 	topics, err := x.login.client.ListTopics(ctx)
 	i := slices.IndexFunc(topics, func(t client.TopicInfo) bool { return t.Name == x.topic })

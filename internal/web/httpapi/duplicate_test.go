@@ -116,6 +116,18 @@ func TestTopicWithOneJobPerKeyComparesOnlyTheKey(t *testing.T) {
 	})
 }
 
+func TestKeyFollowsTheRuleOfItsTag(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		must(t, w.admin.CreateTopic(t.Context(), "reports", 1))
+		must(t, w.admin.SetUniqueRules(t.Context(), "reports", []client.UniqueRule{{Tag: "joined", Until: protocol.UniqueUntilEnded}}))
+		const target = "/v1/topics/reports/messages?wait=1s&tag="
+		id := w.post(target+"joined", "first", "Idempotency-Key: a").want(202).field("id")
+		w.post(target+"joined", "second", "Idempotency-Key: a").want(202, id).wantDuplicate(true)
+		w.post(target+"plain", "first", "Idempotency-Key: b").want(202)
+		w.post(target+"plain", "second", "Idempotency-Key: b").want(422)
+	})
+}
+
 func TestQuotesAreRemovedOnlyFromTheKeyInTheHeader(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		w.addUser("ada", "send topic:jobs")

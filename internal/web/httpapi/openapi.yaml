@@ -61,8 +61,8 @@ paths:
           description: |
             Like `unique_key`, and equal to it if both are given. Double quotes around the key are removed. With `wait`,
             a body or a tag that differs from that of the first message gets 422, as long as that message can be read.
-            Without `wait`, the status is 200, and the field `differs` names the difference. A topic with
-            `--unique-until started` or `ended` compares only the key.
+            Without `wait`, the status is 200, and the field `differs` names the difference. A topic or task with
+            the rule `started` or `ended` compares only the key.
 
             With `replace`, this header identifies the request instead, and must differ from `unique_key`. For 15 minutes,
             a repetition changes nothing and gets the first request's id. For up to a day after that, it may get 422.
@@ -72,7 +72,7 @@ paths:
           in: query
           description: |
             While the topic remembers this key (10 minutes by default), a second message with it is not stored, and the
-            response describes the first. A topic with `--unique-until started` or `ended` forgets the key when the job
+            response describes the first. A topic or task with the rule `started` or `ended` frees the key when the job
             starts or ends. The tag and each key have at most 255 bytes.
           schema: {type: string, minLength: 1, maxLength: 255}
         - name: replace

@@ -117,6 +117,6 @@ func isFinal(err error) bool {
 		return true
 	}
 	// A worker cannot run without its group, but it must not wait until there is room for a schedule or a setting.
-	optional := []protocol.Opcode{protocol.OpPutSchedule, protocol.OpPutTopic, protocol.OpCreateTopic, protocol.OpUpdateTopic}
+	optional := []protocol.Opcode{protocol.OpPutSchedule, protocol.OpPutTopic, protocol.OpCreateTopic, protocol.OpUpdateTopic, protocol.OpPutUniqueRules}
 	return slices.Contains(optional, e.Op) && (e.Status == protocol.LimitExceeded || e.Status == protocol.StoreFull)
 }

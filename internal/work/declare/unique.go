@@ -7,228 +7,215 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// MaxUniqueFor is the longest time for which a topic remembers a unique key.
+// MaxUniqueFor is the longest window of a unique key.
 const MaxUniqueFor = protocol.MaxUniqueForMs * time.Millisecond
 
-// newTopicQueues is the number of queues of a topic that is created on first use.
-const newTopicQueues = 8
+const (
+	// newTopicQueues is the number of queues of a topic that is created on first use.
+	newTopicQueues = 8
+	// keysRetryInterval is how often a worker offers its rules to a broker that cannot store them yet.
+	keysRetryInterval = 5 * time.Second
+)
+
+var uniqueUntilRule = protocol.TopicRuleNumbered(protocol.TopicRuleUniqueUntil)
 
 // IsUniqueUntil reports whether until is empty or one of the constants of its type.
 func IsUniqueUntil(until client.UniqueUntil) bool {
-	return until == "" || slices.Contains(protocol.TopicRuleNumbered(protocol.TopicRuleUniqueUntil).Words, string(until))
+	return until == "" || slices.Contains(uniqueUntilRule.Words, string(until))
 }
 
-// KeyRule is what a program states about the unique keys of one task, or of all its tasks of a topic. A zero field is
-// not stated.
+// KeyRule is what a program states about the unique keys of one task. A zero field is not stated, and a task that states
+// neither follows its topic.
 type KeyRule struct {
-	Task  string // empty for all tasks
+	Task  string
 	For   time.Duration
 	Until client.UniqueUntil
-	// Strict makes it an error if any rule of the topic gets less than it asks for.
-	Strict bool
+}
+
+func (r KeyRule) isStated() bool { return r.For != 0 || r.Until != "" }
+
+func (r KeyRule) wire() client.UniqueRule {
+	until, _ := uniqueUntilRule.ParseWord(string(r.Until)) // an empty word gives window
+	return client.UniqueRule{Tag: r.Task, Until: protocol.UniqueUntil(until), ForMs: uint32(r.For.Milliseconds())}
+}
+
+// Keys is what a program states about the unique keys of one topic. It has a rule for each of the program's tasks.
+type Keys struct {
+	Topic      string
+	Priorities bool // a missing topic gets priorities
+	Rules      []KeyRule
+}
+
+// Apply makes the broker store the stated rules, and removes the stored rules of the tasks that state none. It creates a
+// missing topic, and waits for a broker that is down until ctx ends. It returns an error if a task would run with another
+// rule than it states, because the user may not change the topic.
+//
+// If the broker cannot store the rules yet, Apply returns pending, and the caller should run Retry. If that broker is too
+// old, the tasks share the settings of their topic until then.
+func (k Keys) Apply(ctx context.Context, c *client.Client, log *slog.Logger) (pending bool, err error) {
+	log = log.With("topic", k.Topic)
+	err = untilAnswered(ctx, log, "cannot store the rules for unique keys; retrying", func() error { return k.store(ctx, c, log) })
+	switch {
+	case err == nil || ctx.Err() != nil:
+		return false, nil
+	case errors.Is(err, client.ErrUnsupported):
+		k.shareTopic(ctx, c, log)
+		return slices.ContainsFunc(k.Rules, KeyRule.isStated), nil
+	case lacksRoom(err): // the worker must start, because its acks can free the disk
+		log.Warn("the broker has no room for the tasks' rules for unique keys; retrying while jobs run", "error", err)
+		return true, nil
+	}
+	return false, err
+}
+
+// Retry offers the rules to the broker until it stores them, it refuses them for good, or ctx ends.
+func (k Keys) Retry(ctx context.Context, c *client.Client, log *slog.Logger) {
+	log = log.With("topic", k.Topic)
+	for {
+		select {
+		case <-time.After(keysRetryInterval):
+		case <-ctx.Done():
+			return
+		}
+		switch err := k.store(ctx, c, log); {
+		case err == nil || ctx.Err() != nil || errors.Is(err, client.ErrClosed):
+			return
+		case isFinal(err) && !lacksRoom(err) && !errors.Is(err, client.ErrUnsupported):
+			log.Error("cannot store the rules for unique keys", "error", err)
+			return
+		}
+	}
+}
+
+func lacksRoom(err error) bool {
+	e, ok := errors.AsType[*client.StatusError](err)
+	return ok && (e.Status == protocol.LimitExceeded || e.Status == protocol.StoreFull)
+}
+
+// store makes one attempt. It looks first, because a user who may only consume is not allowed to change the topic.
+func (k Keys) store(ctx context.Context, c *client.Client, log *slog.Logger) error {
+	has, err := c.UniqueRules(ctx, k.Topic)
+	switch missing := errors.Is(err, client.ErrTopicNotFound); {
+	case (missing || errors.Is(err, client.ErrNotAllowed)) && !slices.ContainsFunc(k.Rules, KeyRule.isStated):
+		return nil
+	case missing:
+		err = c.CreateTopicWith(ctx, k.Topic, client.TopicOptions{Queues: newTopicQueues, Priorities: k.Priorities})
+		if err != nil && !errors.Is(err, client.ErrExists) {
+			return fmt.Errorf("cannot create the topic %s for its rules for unique keys: %w", k.Topic, err)
+		}
+	case err != nil:
+		return fmt.Errorf("cannot read the rules for the unique keys of the topic %s: %w", k.Topic, err)
+	}
+	var changed []client.UniqueRule
+	var removed []string
+	for _, r := range k.Rules {
+		if stored := has.Of(r.Task); r.isStated() && stored != r.wire() {
+			changed = append(changed, r.wire())
+		} else if !r.isStated() && stored.Tag != "" {
+			removed = append(removed, r.Task)
+		}
+	}
+	err = c.SetUniqueRules(ctx, k.Topic, changed, removed...)
+	if errors.Is(err, client.ErrNotAllowed) {
+		return k.refusal(&has, changed, err)
+	}
+	if err == nil && len(changed)+len(removed) > 0 {
+		log.Info("stored the tasks' rules for unique keys", "changed", len(changed), "removed", len(removed))
+	}
+	return err
+}
+
+// refusal returns the error for a user who may not store the changed rules. It is nil if the topic's own rule does the
+// same. A rule that no task states any more is left to the operator, who may have set it.
+func (k Keys) refusal(has *client.UniqueRules, changed []client.UniqueRule, cause error) error {
+	var commands []string
+	for _, r := range changed {
+		got := has.Of(r.Tag)
+		if got.Until == r.Until && (got.ForMs == r.ForMs || got.Tag == "" && r.ForMs == 0 && r.Until == protocol.UniqueUntilWindow) {
+			continue
+		}
+		command := fmt.Sprintf("leasemq topic unique %s --tag '%s' --unique-until %s", k.Topic, r.Tag, r.Until)
+		if r.ForMs != 0 {
+			command += " --unique-for " + protocol.TextOfMs(uint64(r.ForMs))
+		}
+		commands = append(commands, command)
+	}
+	if commands == nil {
+		return nil
+	}
+	return fmt.Errorf("cannot store the tasks' rules for unique keys: %w; grant that right, or have an operator run: %s",
+		cause, strings.Join(commands, " && "))
 }
 
 // untilByStrength orders the values of UniqueUntil by how long a key drops duplicates.
-var untilByStrength = []client.UniqueUntil{client.UniqueUntilStarted, client.UniqueUntilEnded, client.UniqueUntilWindow}
+var untilByStrength = []client.UniqueUntil{"", client.UniqueUntilStarted, client.UniqueUntilEnded, client.UniqueUntilWindow}
 
-// keySettings are the settings of a topic for unique keys. A zero field is unknown.
-type keySettings struct {
-	uniqueFor time.Duration
-	until     client.UniqueUntil
-}
-
-// asked returns the settings that r would get on a topic of its own.
-func (r *KeyRule) asked() keySettings {
-	until, defaultMs := cmp.Or(r.Until, client.UniqueUntilWindow), protocol.DefaultUniqueJobMs
-	if until == client.UniqueUntilWindow {
-		defaultMs = protocol.DefaultUniqueKeyMs
-	}
-	return keySettings{cmp.Or(r.For, time.Duration(defaultMs)*time.Millisecond), until}
-}
-
-func (s keySettings) freesEarlierThan(other keySettings) bool {
-	return s.until != "" && slices.Index(untilByStrength, s.until) < slices.Index(untilByStrength, other.until)
-}
-
-func (s keySettings) expiresEarlierThan(other keySettings) bool {
-	return s.uniqueFor != 0 && s.uniqueFor < other.uniqueFor
-}
-
-// Keys is what a program states about the unique keys of one topic.
-type Keys struct {
-	Topic string
-	Rules []KeyRule
-}
-
-// Options returns the settings that the rules give the topic: the longest For, and the Until of all that state one. The
-// error matches client.ErrInvalid if two rules differ in Until, or if one is strict and they contradict each other.
-func (k Keys) Options() (client.TopicOptions, error) {
-	var o client.TopicOptions
-	var statedBy string
-	for _, rule := range k.Rules {
-		o.UniqueKeyFor = max(o.UniqueKeyFor, rule.For)
-		if o.UniqueUntil == "" {
-			o.UniqueUntil, statedBy = rule.Until, rule.Task
-		} else if rule.Until != "" && rule.Until != o.UniqueUntil {
-			return o, fmt.Errorf("%w: the tasks %q and %q share the topic %s, but differ in UniqueUntil; "+
-				"give one of them its own task.Topic", client.ErrInvalid, statedBy, rule.Task, k.Topic)
+// shareTopic gives the topic the longest For and the strongest Until of the rules, for a broker without rules per tag.
+func (k Keys) shareTopic(ctx context.Context, c *client.Client, log *slog.Logger) {
+	var shared KeyRule
+	for _, r := range k.Rules {
+		shared.For = max(shared.For, r.For)
+		if slices.Index(untilByStrength, r.Until) > slices.Index(untilByStrength, shared.Until) {
+			shared.Until = r.Until
 		}
 	}
-	if found := k.contradictions(o); found != nil && k.isStrict() {
-		return o, fmt.Errorf("%w: %w", client.ErrInvalid, errors.Join(found...))
+	if !shared.isStated() {
+		return
 	}
-	return o, nil
-}
-
-func (k Keys) isStrict() bool {
-	return slices.ContainsFunc(k.Rules, func(r KeyRule) bool { return r.Strict })
-}
-
-// contradictions returns an error for each rule that gets less than it asks for, because another rule has stated o.
-func (k Keys) contradictions(o client.TopicOptions) []error {
-	return k.shortfalls(keySettings{o.UniqueKeyFor, o.UniqueUntil}, func(states func(KeyRule) bool, _ string) string {
-		other := k.Rules[slices.IndexFunc(k.Rules, states)].Task
-		return fmt.Sprintf("the task %q declares that for the whole topic; "+
-			"give one of the two its own task.Topic, or give both the same UniqueFor and UniqueUntil", other)
-	})
-}
-
-// shortfalls returns an error for each rule that gets less than it asks for from a topic with the settings has. explain
-// returns the cause and the remedy. It gets a test for the rules that state the harmful setting, and the flags of
-// "leasemq topic update" that would undo it.
-func (k Keys) shortfalls(has keySettings, explain func(states func(KeyRule) bool, flags string) string) (found []error) {
-	for _, rule := range k.Rules {
-		who, asked := "this program asks", rule.asked()
-		if rule.Task != "" {
-			who = fmt.Sprintf("the task %q asks", rule.Task)
-		}
-		switch {
-		case rule.For == 0 && rule.Until == "":
-		case has.freesEarlierThan(asked):
-			why := explain(func(r KeyRule) bool { return r.Until == has.until }, fmt.Sprintf("--unique-until %s", asked.until))
-			found = append(found, fmt.Errorf("%s for keys that last %s, but the topic %s frees a key when its job has %s: %s",
-				who, asked, k.Topic, has.until, why))
-		case has.expiresEarlierThan(asked):
-			why := explain(func(r KeyRule) bool { return r.For == has.uniqueFor }, "--unique-for "+textOf(asked.uniqueFor))
-			found = append(found, fmt.Errorf("%s for keys that last %s, but the topic %s forgets a key after %s: %s",
-				who, asked, k.Topic, textOf(has.uniqueFor), why))
-		}
+	log.Warn("the tasks share their topic's rule for unique keys until all nodes of the broker are upgraded to 0.11")
+	if err := TopicKeys(ctx, c, log, k.Topic, shared, k.Priorities); err != nil {
+		log.Error("the topic keeps its rule for unique keys", "error", err)
 	}
-	return found
 }
 
-// String says how long a key lasts.
-func (s keySettings) String() string {
-	if s.until == client.UniqueUntilWindow {
-		return textOf(s.uniqueFor)
-	}
-	return fmt.Sprintf("until their job has %s (at most %s)", s.until, textOf(s.uniqueFor))
-}
-
-func textOf(d time.Duration) string { return protocol.TextOfMs(uint64(d.Milliseconds())) }
-
-// Apply gives the topic the settings of Options, unless they are zero. A missing topic is created, with priorities if
-// those are wanted. Unlike the rules of a group, this also changes an existing topic, because a sender usually creates
-// the topic before any worker starts. Apply waits for a broker that is down until ctx ends.
-//
-// Apply logs a refusal, and each rule that gets less than it asks for. If a rule is strict, it returns these as an
-// error instead. It also returns the errors of Options.
-func (k Keys) Apply(ctx context.Context, c *client.Client, log *slog.Logger, priorities bool) error {
-	o, err := k.Options()
-	if err != nil || o == (client.TopicOptions{}) {
-		return err
-	}
-	log = log.With("topic", k.Topic)
-	found := k.contradictions(o)
-	has, err := setKeys(ctx, c, withSettings(log, o), k.Topic, o, priorities)
-	switch {
-	case ctx.Err() != nil:
+// TopicKeys gives a topic itself the stated parts of a rule. A missing topic is created, with priorities if those are
+// wanted. TopicKeys waits for a broker that is down, and returns nil if ctx ends.
+func TopicKeys(ctx context.Context, c *client.Client, log *slog.Logger, topic string, r KeyRule, priorities bool) error {
+	if !r.isStated() {
 		return nil
-	case err != nil && k.isStrict():
-		return fmt.Errorf("cannot set how long the topic %s remembers unique keys: %w", k.Topic, err)
-	case err != nil:
-		withSettings(log, o).Error("cannot set how long a topic remembers unique keys; it keeps its time", "error", err)
-	case found == nil:
-		found = k.shortfalls(has, func(_ func(KeyRule) bool, flags string) string {
-			return fmt.Sprintf("another program, an earlier deployment or an operator has set that; use a topic of its own, "+
-				"declare both settings, or run leasemq topic update %s %s", k.Topic, flags)
-		})
 	}
-	if k.isStrict() {
-		return errors.Join(found...)
-	}
-	for _, err := range found {
-		log.Warn("unique keys give less protection than was declared, so a job can run twice", "error", err)
-	}
-	return nil
-}
-
-func withSettings(log *slog.Logger, o client.TopicOptions) *slog.Logger {
-	if o.UniqueKeyFor != 0 {
-		log = log.With("unique_for", o.UniqueKeyFor)
-	}
-	if o.UniqueUntil != "" {
-		log = log.With("unique_until", o.UniqueUntil)
-	}
-	return log
-}
-
-// setKeys creates or changes a topic so that it has the settings of change, and returns all its settings for keys.
-func setKeys(
-	ctx context.Context, c *client.Client, log *slog.Logger, topic string, change client.TopicOptions, priorities bool,
-) (has keySettings, err error) {
-	err = untilAnswered(ctx, log, "cannot set how long a topic remembers unique keys; retrying", func() (err error) {
-		// It looks first, because a user who may only consume is not allowed to change the topic.
-		if has, err = readKeySettings(ctx, c, topic); err != nil {
+	change := client.TopicOptions{UniqueKeyFor: r.For, UniqueUntil: r.Until}
+	err := untilAnswered(ctx, log, "cannot set how long a topic remembers unique keys; retrying", func() error {
+		has, exists, err := readTopicKeys(ctx, c, topic) // a user who may only consume is not allowed to change the topic
+		switch {
+		case err != nil:
 			return err
-		}
-		before := has
-		if before.uniqueFor == 0 {
+		case !exists:
 			o := change
 			o.Queues, o.Priorities = newTopicQueues, priorities
 			if err := c.CreateTopicWith(ctx, topic, o); !errors.Is(err, client.ErrExists) {
 				return err
 			}
-		} else if before == (keySettings{cmp.Or(change.UniqueKeyFor, before.uniqueFor), cmp.Or(change.UniqueUntil, before.until)}) {
+		case has == KeyRule{For: cmp.Or(r.For, has.For), Until: cmp.Or(r.Until, has.Until)}:
 			return nil
 		}
-		if err := c.UpdateTopicWith(ctx, topic, change); err != nil {
-			return err
-		}
-		log.Info("changed how long the topic remembers unique keys")
-		has, err = readKeySettings(ctx, c, topic)
-		warnIfWeakened(log, before, has)
-		return err
+		return c.UpdateTopicWith(ctx, topic, change)
 	})
-	return has, err
-}
-
-// warnIfWeakened is for the declarations of other programs, whose workers do not look at the topic again while they
-// run.
-func warnIfWeakened(log *slog.Logger, before, now keySettings) {
-	wasDefault := before == (&KeyRule{}).asked()
-	if before.until != "" && !wasDefault && (now.freesEarlierThan(before) || now.expiresEarlierThan(before)) {
-		log.Warn("the topic's unique keys now give less protection than before", "before", before.String(), "now", now.String(),
-			"hint", "if other tasks rely on the earlier settings, give these tasks a topic of their own")
+	switch {
+	case err == nil || ctx.Err() != nil:
+		return nil
+	case lacksRoom(err): // the worker must start, because its acks can free the disk
+		log.Error("the topic keeps its rule for unique keys", "error", err)
+		return nil
 	}
+	return fmt.Errorf("cannot set how long the topic %s remembers unique keys: %w", topic, err)
 }
 
-// readKeySettings returns zero settings if the topic is missing, or if the user may not see it.
-func readKeySettings(ctx context.Context, c *client.Client, topic string) (s keySettings, err error) {
+// readTopicKeys also reports a topic as missing if the user may not see it.
+func readTopicKeys(ctx context.Context, c *client.Client, topic string) (has KeyRule, exists bool, err error) {
 	topics, err := c.ListTopics(ctx)
 	i := slices.IndexFunc(topics, func(t client.TopicInfo) bool { return t.Name == topic })
 	if err != nil || i < 0 {
-		return s, err
+		return has, false, err
 	}
 	rules, err := c.TopicRules(ctx)
-	if err != nil {
-		return s, err
-	}
-	return keySettings{time.Duration(topics[i].UniqueKeyMs) * time.Millisecond, client.UniqueUntil(rules[topics[i].ID].UniqueUntil.String())}, nil
+	until := client.UniqueUntil(rules[topics[i].ID].UniqueUntil.String())
+	return KeyRule{For: time.Duration(topics[i].UniqueKeyMs) * time.Millisecond, Until: until}, true, err
 }

@@ -7,10 +7,10 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mappin
 from contextlib import ExitStack, asynccontextmanager, contextmanager
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Any, Literal, ParamSpec, TypeAlias, TypeVar, overload
+from typing import Any, ParamSpec, TypeAlias, TypeVar, overload
 
 from . import _rules
-from ._definition import DEFAULT_TOPIC, Definition, check_switch
+from ._definition import DEFAULT_TOPIC, Definition, UniqueRule, UniqueUntil, check_switch
 from ._errors import Error
 from ._job import Job
 from ._message import UNSTATED_PRIORITY, Duration, Priority, check_name, milliseconds
@@ -30,7 +30,6 @@ AroundHook: TypeAlias = Callable[[Any], Any]
 """Takes the argument of a handler, and returns a context manager or an asynchronous one."""
 
 _MAX_CONCURRENCY = 4096
-_MAX_UNIQUE_FOR_MS = 30 * 24 * 60 * 60 * 1000
 
 
 @dataclass(frozen=True)
@@ -45,9 +44,7 @@ class TaskSettings:
 
     concurrency: int = 1
     rules: dict[str, str] = field(default_factory=dict)
-    unique_for_ms: int = 0
-    unique_until: str = ""
-    strict_unique: bool = False
+    unique_rule: UniqueRule | None = None
 
 
 @dataclass(frozen=True, eq=False)
@@ -121,14 +118,12 @@ class Registry:
             *key, stated.concurrency, stated.rules, None, True, None, is_async, tasks
         )
 
-    def unique_for_ms(self, topic: str) -> int:
-        return self.task_settings.get(topic, TaskSettings()).unique_for_ms
-
-    def unique_until(self, topic: str) -> str:
-        return self.task_settings.get(topic, TaskSettings()).unique_until
-
-    def strict_unique(self, topic: str) -> bool:
-        return self.task_settings.get(topic, TaskSettings()).strict_unique
+    def unique_rules(self, topic: str) -> dict[str, UniqueRule]:
+        """Returns the rules of a topic's tasks by name, without the tasks that follow the topic's own rule."""
+        subscription = self.subscriptions.get((topic, topic))
+        default = self.task_settings.get(topic, TaskSettings()).unique_rule
+        tasks = subscription.tasks if subscription else {}
+        return {name: rule for name, task in tasks.items() if (rule := task.unique_rule or default)}
 
     def configure_tasks(self, topic: str, settings: TaskSettings) -> None:
         if self.task_settings.setdefault(topic, settings) != settings:
@@ -166,6 +161,8 @@ class _TaskDecorators:
         skip_if_open: bool | None = None,
         steps: bool = False,
         step_retries: int | None = None,
+        unique_for: Duration | None = None,
+        unique_until: UniqueUntil | None = None,
     ) -> TaskDecorator: ...
     def task(
         self,
@@ -183,6 +180,8 @@ class _TaskDecorators:
         skip_if_open: bool | None = None,
         steps: bool = False,
         step_retries: int | None = None,
+        unique_for: Duration | None = None,
+        unique_until: UniqueUntil | None = None,
     ) -> Any:
         """Makes a ``def`` or ``async def`` function a task, so that ``function.send(...)`` runs it in a worker.
 
@@ -198,6 +197,10 @@ class _TaskDecorators:
 
         After ``timeout``, an attempt is cancelled and has failed: an ``async def`` gets CancelledError, and a ``def``
         gets Cancelled from its next call of Job.progress. If it still runs after --kill-after, its process is ended.
+
+        ``unique_for`` is how long a job holds its unique key, up to 30 days. ``unique_until`` lets the start or the end
+        of the job free the key; without ``unique_for``, the key then has no time limit. Workers store both in the
+        broker, so they apply to every sender. A task with neither follows App.configure_tasks, or else its topic.
 
         With ``steps=True``, the function can use leasemq.step. Keep the option until the task's last job has ended.
         ``step_retries`` implies it, and gives every step.run the effect of ``step.options(retries=step_retries)``.
@@ -217,6 +220,7 @@ class _TaskDecorators:
                 steps=steps,
                 step_retries=step_retries,
                 every=every,
+                unique_rule=UniqueRule.parse(unique_for, unique_until),
             )
             self._add_task(task)
             return AsyncTask(self._get_sender, task) if task.is_async else Task(self._get_sender, task)
@@ -308,31 +312,21 @@ class App(Sender, _TaskDecorators):
         *,
         concurrency: int = 1,
         unique_for: Duration | None = None,
-        unique_until: Literal["window", "started", "ended"] | None = None,
-        strict_unique: bool = False,
+        unique_until: UniqueUntil | None = None,
         **rules: _rules.Rule,
     ) -> None:
         """Sets how many of a topic's tasks each worker process runs at the same time, and the rules of their group.
 
-        Both mean the same as for handler. ``unique_for`` is how long the topic remembers a unique key, up to 30 days.
-        ``unique_until`` lets the start or the end of a job free its key earlier; ``unique_for`` then defaults to a day.
-        Each worker sets both when it starts. It logs a warning if a setting that the topic already has leaves the keys
-        with less protection than they ask for. With ``strict_unique``, it fails instead.
+        Both mean the same as for handler. ``unique_for`` and ``unique_until`` mean the same as for task, and apply to
+        the tasks that state neither.
 
         Call this once per topic, before or after the tasks are defined.
         """
         check_name("topic", topic)
         check_count("concurrency", concurrency)
-        unique_for_ms = 0 if unique_for is None else milliseconds("unique_for", unique_for)
-        if unique_for is not None and not 0 < unique_for_ms <= _MAX_UNIQUE_FOR_MS:
-            raise ValueError(f"unique_for must be above 0 and at most 30 days, not {unique_for!r}")
-        if unique_until not in (None, "window", "started", "ended"):
-            raise ValueError(f"unique_until must be 'window', 'started' or 'ended', not {unique_until!r}")
-        if check_switch("strict_unique", strict_unique) and unique_for is None and unique_until is None:
-            raise ValueError("strict_unique needs unique_for or unique_until")
-        settings = TaskSettings(
-            int(concurrency), _rules.encode(rules), unique_for_ms, unique_until or "", strict_unique
-        )
+        if "strict_unique" in rules:
+            raise TypeError("remove strict_unique: each task now gets the rule for unique keys that it declares")
+        settings = TaskSettings(int(concurrency), _rules.encode(rules), UniqueRule.parse(unique_for, unique_until))
         self._registry.configure_tasks(topic, settings)
 
     def handler(

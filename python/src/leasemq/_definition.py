@@ -6,9 +6,10 @@ import inspect
 import json
 import sys
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal, TypeAlias
 
 from ._errors import Reject
 from ._job import Job
@@ -22,6 +23,27 @@ DEFAULT_TOPIC = "tasks"
 _MAX_RETRIES = 253  # the broker counts up to 254 failures
 _MAX_NAME_BYTES = 255
 _MAIN_MODULES = ("__main__", "__mp_main__")
+_MAX_UNIQUE_FOR_MS = 30 * 24 * 60 * 60 * 1000
+
+UniqueUntil: TypeAlias = Literal["window", "started", "ended"]
+
+
+@dataclass(frozen=True)
+class UniqueRule:
+    """How long a job holds its unique key. An empty field is not stated."""
+
+    for_ms: int = 0
+    until: str = ""
+
+    @classmethod
+    def parse(cls, unique_for: Duration | None, unique_until: UniqueUntil | None) -> UniqueRule | None:
+        """Returns None if neither is stated. Raises TypeError or ValueError."""
+        for_ms = 0 if unique_for is None else milliseconds("unique_for", unique_for)
+        if unique_for is not None and not 0 < for_ms <= _MAX_UNIQUE_FOR_MS:
+            raise ValueError(f"unique_for must be above 0 and at most 30 days, not {unique_for!r}")
+        if unique_until not in (None, "window", "started", "ended"):
+            raise ValueError(f"unique_until must be 'window', 'started' or 'ended', not {unique_until!r}")
+        return cls(for_ms, unique_until or "") if for_ms or unique_until else None
 
 
 class CannotRun(Exception):
@@ -35,6 +57,7 @@ class Definition:
     every_ms: int | None = None
     has_steps = False
     step_retries: int | None = None
+    unique_rule: UniqueRule | None = None
 
     def __init__(
         self,
@@ -51,6 +74,7 @@ class Definition:
         steps: bool = False,
         step_retries: int | None = None,
         every: Duration | None = None,
+        unique_rule: UniqueRule | None = None,
     ) -> None:
         if not inspect.isroutine(inspect.unwrap(function)):
             raise TypeError(f"a task must be a function, not {type(function).__name__}; pass options by keyword")
@@ -59,7 +83,7 @@ class Definition:
         self.topic, self.priority, self.retries = topic, priority, retries
         self.cron, self.zone, self.skip_if_open, self.remote = cron, zone, skip_if_open, remote
         self.has_steps = check_switch("steps", steps) or step_retries is not None
-        self.step_retries = step_retries
+        self.step_retries, self.unique_rule = step_retries, unique_rule
         self.is_async = inspect.iscoroutinefunction(function)
         self._signature = signature_of(function)
         self._required = [p.name for p in self._signature.parameters.values() if p.default is p.empty]

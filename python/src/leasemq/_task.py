@@ -357,7 +357,7 @@ class TaskSender(Generic[_P, _R]):
 
         ``unique_key`` may also be the result of outbox.add. If an outbox may be in use, a wait looks for a missing job
         for up to 30 seconds. A key finds its job while that is delayed, open or dead, and at least until the key
-        expires; see ``unique_for`` in App.configure_tasks.
+        expires; see ``unique_for`` in App.task.
 
         With shards, the job's ``shard`` saves a search of them.
         """

@@ -182,7 +182,8 @@ class _Store:
 
     def _holds_key(self, job: InlineJob) -> bool:
         """Reports whether a job still makes a send with its unique key a duplicate."""
-        stated = {registry.unique_until(job.topic) for registry in self._registries}
+        rules = (registry.unique_rules(job.topic).get(job.message.tag) for registry in self._registries)
+        stated = {rule.until for rule in rules if rule}
         if "started" in stated:
             return not job.attempts and not job.has_ended
         return "ended" not in stated or not job.has_ended

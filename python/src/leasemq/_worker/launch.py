@@ -35,9 +35,9 @@ _SWITCHES = ("--until-empty", "--behind-proxy", "--persistent", "--tls")
 
 _REQUIRED_FEATURES = frozenset(
     {"rules", "retire", "result", "output", "fail_delay", "priorities", "schedules", "retries", "tasks", "timeouts"}
-    | {"last_attempt", "stack", "steps", "step_recovery", "step_branches", "unique_until", "strict_unique"}
+    | {"last_attempt", "stack", "steps", "step_recovery", "step_branches", "unique_until"}
 )
-"""The features of ``leasemq work`` in version 0.10."""
+"""The features of ``leasemq work`` in version 0.9. Version 0.10 adds strict_unique, and later ones unique_rules."""
 
 
 def import_app(target: str) -> App:
@@ -131,7 +131,8 @@ def _restore_hidden_settings() -> dict[str, str]:
 
 
 def _check_binary() -> None:
-    if not _REQUIRED_FEATURES.issubset(os.environ.pop("LEASEMQ_WORK_FEATURES", "").split(",")):
+    features = set(os.environ.pop("LEASEMQ_WORK_FEATURES", "").split(","))
+    if not _REQUIRED_FEATURES.issubset(features) or not features & {"strict_unique", "unique_rules"}:
         raise UsageError("this package needs a leasemq binary of version 0.10 or later: upgrade the binary")
 
 

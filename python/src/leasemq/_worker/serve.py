@@ -19,6 +19,7 @@ from functools import partial
 from typing import Any
 
 from .._app import Registry, Subscription
+from .._definition import UniqueRule
 from .._errors import Cancelled, Postpone
 from .._green import has_green_threads
 from .._job import running_job
@@ -138,9 +139,7 @@ class _Worker:
             | {"program": self._registry.program}
             | {"steps": s.has_steps or [name for name, task in s.tasks.items() if task.has_steps]}
             | ({"priorities": True, "retries": s.retries, "timeouts_ms": s.timeouts_ms} if s.tasks else {})
-            | ({"tasks": list(s.tasks), "unique_for_ms": self._registry.unique_for_ms(s.topic)} if s.tasks else {})
-            | ({"unique_until": until} if s.tasks and (until := self._registry.unique_until(s.topic)) else {})
-            | ({"strict_unique": True} if s.tasks and self._registry.strict_unique(s.topic) else {})
+            | ({"tasks": list(s.tasks)} | _unique_fields(self._registry.unique_rules(s.topic)) if s.tasks else {})
             for s in subscriptions
         ]
         task_topics = [s.topic for s in self._registry.subscriptions.values() if s.tasks]  # also those not selected
@@ -233,3 +232,13 @@ class _Worker:
         del self._attempts[attempt.number]
         attempt.report(error, result)
         attempt.release()
+
+
+def _unique_fields(rules: dict[str, UniqueRule]) -> dict[str, object]:
+    """A binary of 0.10 ignores unique_rules, and gives the whole topic the other two fields."""
+    by_strength = ["", "started", "ended", "window"]
+    return {
+        "unique_rules": {name: {"unique_for_ms": r.for_ms, "unique_until": r.until} for name, r in rules.items()},
+        "unique_for_ms": max((r.for_ms for r in rules.values()), default=0),
+        "unique_until": max((r.until for r in rules.values()), key=by_strength.index, default=""),
+    }
