@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/leasemq/leasemq/protocol"
@@ -12,6 +13,10 @@ import (
 // ErrCancelled is the cause of a handler's cancellation when its message was cancelled (Client.CancelMessage). The
 // cause also matches ErrLeaseLost. The handler's result is not counted as a failure.
 var ErrCancelled = errors.New("leasemq: the message was cancelled")
+
+// ErrNoGroup means that a job could not be cancelled, because no group reads its topic yet. The first group will get it.
+var ErrNoGroup = errors.New("leasemq: nothing was cancelled: no group reads the message's topic yet; " +
+	"bind one with leasemq group update GROUP --topic TOPIC, then cancel again")
 
 // CancelledJob is the result of cancelling a message in one group.
 type CancelledJob struct {
@@ -25,10 +30,10 @@ type CancelledJob struct {
 // has not started never runs. A running handler is cancelled with ErrCancelled. The result has the message's previous
 // state in each group.
 //
-// An empty, non-nil result means that no group reads the topic, so nothing was cancelled: a group that is bound later
-// gets the message. A delayed message can be cancelled only for all groups. It is recalled, and the result is nil.
+// A delayed message can be cancelled only for all groups. It is recalled, and the result is nil.
 //
-// Errors: ErrMessageNotFound; ErrTopicNotFound if the named group is not bound to the message's topic (see Subscribe);
+// Errors: ErrJobEnded, together with the result, if the job had ended in every group without being cancelled;
+// ErrNoGroup if no group reads the topic yet, so that the job will still run; ErrMessageNotFound; ErrTopicNotFound if the named group is not bound to the message's topic (see Subscribe);
 // ErrOutcomeUnknown if the answer was lost; ErrNotAllowed without the right to cancel in the topic or the group.
 func (c *Client) CancelMessage(ctx context.Context, id MessageID, group string) ([]CancelledJob, error) {
 	return c.cancelMessage(ctx, &protocol.CancelRequest{Group: group, MessageID: id})
@@ -87,9 +92,15 @@ func (c *Client) cancelMessage(ctx context.Context, r *protocol.CancelRequest) (
 				"the group %s does not read the topic %s; to bind it, run: leasemq group update %[1]s --topic %[2]s",
 				r.Group, a.Topic)}
 		}
+		if len(a.Groups) == 0 {
+			return nil, ErrNoGroup
+		}
 		jobs := make([]CancelledJob, 0, len(a.Groups))
 		for i, g := range a.Groups {
 			jobs = append(jobs, CancelledJob{g.Group, jobStateOf(g.Was), g.Cancelled, endingOf(a.Endings, i, g.Was)})
+		}
+		if !slices.ContainsFunc(jobs, func(j CancelledJob) bool { return j.Cancelled || j.Ending == EndingCancelled }) {
+			return jobs, fmt.Errorf("%w, so it was not cancelled", ErrJobEnded)
 		}
 		return jobs, nil
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -71,10 +72,14 @@ func (c *Client) SuspendedJobs(ctx context.Context, group string, q SuspendedQue
 var (
 	// ErrSignalTooLate means that the job has stopped waiting for the signal, because its time-out had passed.
 	ErrSignalTooLate = errors.New("leasemq: the job's wait for this signal has timed out")
-	// ErrJobEnded means that the job has finished. It does not say whether an earlier copy of the signal had arrived.
+	// ErrSignalDiffers is the error of task.Job.Signal if the job keeps an earlier signal with another value.
+	ErrSignalDiffers = errors.New("leasemq: the job already has this signal with another value, which it keeps")
+	// ErrJobEnded means that the job has finished before a signal or a cancellation. It does not say whether an earlier
+	// copy of the signal had arrived.
 	ErrJobEnded = errors.New("leasemq: the job has ended")
 	// ErrSignalTooEarly means that the job is delayed, or that its group does not read the topic yet. Try again later.
-	ErrSignalTooEarly = errors.New("leasemq: the job cannot take signals yet: it is delayed, or its group does not read the topic")
+	ErrSignalTooEarly = errors.New("leasemq: the job cannot take signals yet: it is delayed, or its group does not read the topic; " +
+		"if its group has another name than its topic, name that group")
 )
 
 // Signal stores a value of at most 256 KiB for the job's wait for that name, and resumes the job if it is waiting.
@@ -83,7 +88,8 @@ var (
 // repeat the request. Only a job that has died of a mistyped signal takes the next one instead. The user
 // needs the right to signal on the topic.
 //
-// job.Group may be empty if only one group reads the topic, or if one of them has the topic's name.
+// job.Group may be empty if one group has the topic's name. It may also be empty if only one group reads the topic, unless the
+// job has a tag and that group has not used steps in the last day.
 //
 // Errors: ErrMessageNotFound, ErrSignalTooLate, ErrJobEnded, ErrSignalTooEarly; ErrTooLarge if the value or the job's
 // signals exceed their limit; a *StatusError with protocol.LimitExceeded if the broker has too many steps;
@@ -113,6 +119,11 @@ func (c *Client) SignalWithKey(ctx context.Context, job JobRef, name, key string
 	switch a.Outcome {
 	case protocol.SignalStored, protocol.SignalDuplicate:
 		return a.Outcome == protocol.SignalDuplicate, nil
+	case protocol.SignalDiffers:
+		if ctx.Value(clienthook.RefuseOtherSignalKey{}) != nil {
+			return true, ErrSignalDiffers
+		}
+		return true, nil
 	case protocol.SignalTooLate:
 		return false, ErrSignalTooLate
 	case protocol.SignalEnded:

@@ -15,7 +15,7 @@ const upgradeAdvice = "upgrade the broker"
 func TestDialRefusesABrokerThatLacksAFeatureOf010(t *testing.T) {
 	const situational = protocol.FeatureLogin | protocol.FeatureCluster | protocol.FeatureRelayed | protocol.FeatureWills |
 		protocol.FeatureStoresResults
-	const newer = protocol.FeatureListIDs | protocol.FeatureExpiringTopics | protocol.FeaturePrograms
+	const newer = protocol.FeatureListIDs | protocol.FeatureExpiringTopics | protocol.FeaturePrograms | protocol.FeatureSignalValues
 	for rest := protocol.Features; rest != 0; rest &= rest - 1 {
 		bit := bits.TrailingZeros64(rest)
 		bubble(t, func(t *testing.T, b *fakeBroker) {

@@ -111,6 +111,9 @@ const (
 	// FeaturePrograms: a DECLARE_TASKS may end with DeclareTasksRequest.Program.
 	FeaturePrograms uint64 = 1 << 37
 
+	// FeatureSignalValues: the answer to SIGNAL may be SignalDiffers.
+	FeatureSignalValues uint64 = 1 << 46
+
 	// FeatureAttemptTimes: the answer to LIST_TASKS ends with ListTasksAnswer.Attempts, if it has rows.
 	FeatureAttemptTimes uint64 = 1 << 33
 
@@ -207,7 +210,7 @@ const (
 	// Features is the set of all features that this version knows, except for FeatureRuns.
 	Features = FeatureDuplicates |
 		FeatureSuspects | FeatureWills | FeatureDirectWills | FeatureLeaving | FeatureShard |
-		FeatureSteps | FeatureStepRecovery |
+		FeatureSteps | FeatureStepRecovery | FeatureSignalValues |
 		FeatureExpiringTopics |
 		FeatureHistories | FeatureListedTags |
 		FeatureStalledHandlers | FeatureEndings | FeatureLeaseClock |

@@ -80,6 +80,7 @@ var featureNames = map[uint64]string{
 	FeatureListIDs:         "LIST_IDS",
 	FeatureAnswered:        "ANSWERED",
 	FeaturePrograms:        "PROGRAMS",
+	FeatureSignalValues:    "SIGNAL_VALUES",
 	FeatureAttemptTimes:    "ATTEMPT_TIMES",
 	FeatureSuspects:        "SUSPECTS",
 	FeatureMemberDetails:   "MEMBER_DETAILS",

@@ -29,6 +29,8 @@ const (
 	SignalTooLate   SignalOutcome = 3 // the job's latest wait for this name has timed out
 	SignalEnded     SignalOutcome = 4 // the job has finished, with or without an earlier copy of the signal
 	SignalLater     SignalOutcome = 5 // the job is delayed, or its group does not read the topic yet
+	// SignalDiffers replaces SignalDuplicate if the job's signal has another value; only with FeatureSignalValues.
+	SignalDiffers SignalOutcome = 6
 )
 
 // SignalAnswer is the answer to SIGNAL. With SignalNotFound, the other fields are zero.

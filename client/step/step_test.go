@@ -151,7 +151,10 @@ var guarantees = map[string]func(*world){
 			return fmt.Sprint(second.N, own), cmp.Or(first, err)
 		})
 		w.settle()
-		w.must(errors.Join(job.Signal(w.ctx, "second", args{7}), job.Signal(w.ctx, "second", args{8}), job.Signal(w.ctx, "own", 9)))
+		w.must(errors.Join(job.Signal(w.ctx, "second", args{7}), job.Signal(w.ctx, "own", 9)))
+		if err := job.Signal(w.ctx, "second", args{8}); !errors.Is(err, client.ErrSignalDiffers) {
+			w.Errorf("a second value returns %v", err)
+		}
 		w.settle()
 		w.wantCount("parent", 1)
 		w.must(job.Signal(w.ctx, "first", "anything"))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/internal/taskjson"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
 // ErrNoResult means that a job is done, but has no result. The result has expired, or the worker has stored none.
@@ -111,9 +112,9 @@ type Signaler interface {
 }
 
 // Signal stores value as JSON for the job's step.Wait or step.Receive with the same name. The job need not have reached that
-// step. The first signal with a name wins, and a later one returns nil without an effect.
+// step. The first signal with a name wins, and repeating it is harmless.
 //
-// Errors: errors.ErrUnsupported if the job's Sender is not a Signaler; those of client.Client.Signal.
+// Errors: client.ErrSignalDiffers if the job keeps an earlier signal with another value; errors.ErrUnsupported if the job's Sender is not a Signaler; those of client.Client.Signal.
 func (j *Job[R]) Signal(ctx context.Context, name string, value any) error {
 	return j.SignalWithKey(ctx, name, "", value)
 }
@@ -127,6 +128,7 @@ func (j *Job[R]) SignalWithKey(ctx context.Context, name, key string, value any)
 	keyed, hasKeys := j.sender.(interface {
 		SignalWithKey(ctx context.Context, job client.JobRef, name, key string, value []byte) (bool, error)
 	})
+	ctx = context.WithValue(ctx, clienthook.RefuseOtherSignalKey{}, true)
 	text, err := taskjson.Encode(&value, "value")
 	switch {
 	case !isSignaler:

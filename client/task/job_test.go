@@ -248,3 +248,61 @@ func TestABrokerThatFallsSilentDoesNotLookLikeARollback(t *testing.T) {
 		}
 	})
 }
+
+func TestASecondSignalFailsOnlyIfItsValueDiffers(t *testing.T) {
+	signalTwice := func(t *testing.T, s task.Sender) {
+		job := send(t, s, add, pair{1, 2})
+		for range 2 {
+			check(t, job.Signal(t.Context(), "approved", true))
+		}
+		if err := job.Signal(t.Context(), "approved", false); !errors.Is(err, client.ErrSignalDiffers) {
+			t.Errorf("another value gives %v", err)
+		}
+		if duplicate, err := s.(task.Signaler).Signal(t.Context(), job.Ref(), "approved", []byte("false")); !duplicate || err != nil {
+			t.Errorf("the call that reports duplicates gives %t, %v", duplicate, err)
+		}
+	}
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		b.startWorker(addingMux())()
+		signalTwice(t, b.producer)
+	})
+	signalTwice(t, tasktest.New(t, addingMux()))
+}
+
+func TestASignalWithoutAGroupDoesNotGoToAnAuditGroup(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		job := send(t, b.producer, add, pair{1, 2})
+		check(t, b.client.CreateGroupWith(t.Context(), "audit", client.GroupOptions{}))
+		_, err := b.client.Subscribe(t.Context(), "audit", "tasks", client.SubscribeOptions{})
+		check(t, err)
+		signal := func(name, group string) error {
+			_, err := b.client.Signal(t.Context(), client.JobRef{ID: job.ID, Group: group}, name, []byte("true"))
+			return err
+		}
+		if err := signal("approved", ""); !errors.Is(err, client.ErrSignalTooEarly) {
+			t.Errorf("before the first worker, a signal gives %v", err)
+		}
+		check(t, signal("approved", "audit"))
+		check(t, signal("paid", "")) // now the only group uses steps
+	})
+}
+
+func TestCancelJobFailsUnlessTheJobWillNotRun(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		wantCancel := func(job *task.Job[int], want error) {
+			t.Helper()
+			if _, err := b.client.CancelJob(t.Context(), job.Ref()); !errors.Is(err, want) {
+				t.Errorf("the cancellation gives %v, want %v", err, want)
+			}
+		}
+		first := send(t, b.producer, add, pair{1, 2})
+		wantCancel(first, client.ErrNoGroup)
+		stop := b.startWorker(addingMux())
+		wantResult(t, first, 3)
+		wantCancel(first, client.ErrJobEnded)
+		stop()
+		second := send(t, b.producer, add, pair{3, 4})
+		wantCancel(second, nil)
+		wantCancel(second, nil)
+	})
+}

@@ -87,8 +87,10 @@ func (t *Task[A, R]) Message(args A, options ...SendOption) (*client.Message, er
 	return t.message(body, options), nil
 }
 
-// Job returns the job with an id, so that another process than the sender can wait for it. The id may come from an
-// untrusted source: Job.Wait returns client.ErrMessageNotFound for the job of another task. That check reads the job's
+// Job returns the job with an id, so that another process than the sender can wait for it. Ids can be guessed, so name a job
+// in a URL by a random UniqueKey, such as rand.Text(), and find it with JobByKey.
+//
+// Job.Wait returns client.ErrMessageNotFound for the job of another task. That check reads the job's
 // message. Once retention has deleted it, Job.Wait returns client.ErrResultLost instead of a result.
 func (t *Task[A, R]) Job(s Sender, id client.MessageID) *Job[R] {
 	return &Job[R]{ID: id, sender: s, task: &t.declaration, topic: t.topic, unverified: true}

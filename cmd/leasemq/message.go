@@ -121,10 +121,7 @@ func checkCancelMany(c *cobra.Command, args []string, f *handleFlags) error {
 }
 
 func (a *app) showCancelled(jobs []client.CancelledJob, err error) error {
-	if err != nil {
-		return err
-	}
-	lines, err := messagejson.Cancellations(jobs)
+	lines, err := messagejson.Cancellations(jobs, err)
 	if err != nil {
 		return err
 	}

@@ -321,6 +321,22 @@ def test_a_project_whose_views_import_its_tasks_is_told_of_mistakes(tmp_path, ap
     assert (done.returncode, error in done.stderr) == (1, True), done.stderr
 
 
+def test_a_guessed_id_finds_no_result(site):
+    site.configure()
+    own, other = tasks.echo.enqueue("own"), tasks.echo.enqueue("secret")
+    site.drain()
+    assert fresh(other).return_value == [["secret"], {}]
+    assert len(other.id) < 64  # Django's limit
+    message_id, own_token = other.id.partition(".")[0], own.id.partition(".")[2]
+    for guess in (message_id, f"{message_id}.", f"{message_id}.{own_token}", f"{message_id}.\u00fc"):
+        with pytest.raises(TaskResultDoesNotExist):
+            tasks.echo.get_result(guess)
+        job = leasemq.django.job(tasks.echo, guess)
+        for call in (job.wait, job.status, job.steps, job.cancel, lambda job=job: job.signal("go", 1)):
+            with pytest.raises(leasemq.JobNotFound):
+                call()
+
+
 def test_a_task_with_steps_finishes_once(site):
     site.configure()
     result, napping = tasks.parent.enqueue("hi"), tasks.napper.enqueue()

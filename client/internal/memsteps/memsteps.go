@@ -2,6 +2,7 @@
 package memsteps
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"math"
@@ -271,7 +272,9 @@ func (s *Store) Signal(name, signalKey string, value []byte) (duplicate bool, er
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	key := rowKey{protocol.StepSignal, name, signalKey}
-	if s.byKey[key] != nil {
+	if earlier := s.byKey[key]; earlier != nil && !bytes.Equal(earlier.Value, value) {
+		return true, client.ErrSignalDiffers
+	} else if earlier != nil {
 		return true, nil
 	}
 	wait := new(row)

@@ -3,11 +3,13 @@ package tasktest
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
 // Signal stores a signal as client.Client.Signal does, without running the job. Tests usually call it through
@@ -28,7 +30,11 @@ func (q *Queue) SignalWithKey(ctx context.Context, ref client.JobRef, name, key 
 	case done, cancelled:
 		return false, client.ErrJobEnded
 	}
-	return e.steps.Signal(name, key, value)
+	duplicate, err = e.steps.Signal(name, key, value)
+	if errors.Is(err, client.ErrSignalDiffers) && ctx.Value(clienthook.RefuseOtherSignalKey{}) == nil {
+		err = nil
+	}
+	return duplicate, err
 }
 
 // StepsOfJob is like client.Client.StepsOfJob, but omits times, and failures that are not final. Tests usually call it

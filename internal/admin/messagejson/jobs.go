@@ -52,15 +52,11 @@ type Cancellation struct {
 	Ending    string `json:"ending,omitempty"` // how the job had ended before
 }
 
-// ErrNoGroup means that a message could not be cancelled, because no group reads its topic.
-var ErrNoGroup = errors.New("nothing was cancelled: no group reads the message's topic yet; " +
-	"bind one with leasemq group update GROUP --topic TOPIC, then cancel again")
-
-// Cancellations converts the result of client.Client.CancelMessage. The list is empty if a delayed message was
-// recalled. The only error is ErrNoGroup.
-func Cancellations(jobs []client.CancelledJob) ([]Cancellation, error) {
-	if jobs != nil && len(jobs) == 0 {
-		return nil, ErrNoGroup
+// Cancellations converts the results of client.Client.CancelJob. The list is empty if a delayed message was recalled. A job
+// that had ended is no error, because the list says so.
+func Cancellations(jobs []client.CancelledJob, err error) ([]Cancellation, error) {
+	if err != nil && !errors.Is(err, client.ErrJobEnded) {
+		return nil, err
 	}
 	list := make([]Cancellation, 0, len(jobs))
 	for _, j := range jobs {

@@ -5,7 +5,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// This file remembers the steps of finished jobs, for people to read. No decision depends on them, retention keeps no
+// This file remembers the steps of finished jobs, for people to read. No record depends on them, retention keeps no
 // record for them, and they are not part of StateHash, because snapshots before format 12 lack them.
 
 const (
@@ -26,6 +26,7 @@ type finishedJob struct {
 type finishedJobs struct {
 	queue   []*finishedJob                  // oldest first
 	byPlace map[codec.JobPlace]*finishedJob // the latest run of each job
+	ofSub   map[uint32]int                  // the number of jobs in queue, by subscription
 	steps   int
 	shared  []*finishedJob // the queue as a View has it
 	dropped int            // jobs that have left the queue since it was shared
@@ -33,8 +34,9 @@ type finishedJobs struct {
 
 func (f *finishedJobs) add(j *finishedJob) {
 	if f.byPlace == nil {
-		f.byPlace = map[codec.JobPlace]*finishedJob{}
+		f.byPlace, f.ofSub = map[codec.JobPlace]*finishedJob{}, map[uint32]int{}
 	}
+	f.ofSub[j.Job.Sub]++
 	f.queue, f.byPlace[j.Job], f.steps = append(f.queue, j), j, f.steps+len(j.steps)
 	for f.steps > maxFinishedSteps {
 		f.dropOldest()
@@ -43,6 +45,7 @@ func (f *finishedJobs) add(j *finishedJob) {
 
 func (f *finishedJobs) dropOldest() {
 	j := f.queue[0]
+	decrement(f.ofSub, j.Job.Sub)
 	if f.byPlace[j.Job] == j {
 		delete(f.byPlace, j.Job)
 	}
@@ -117,6 +120,9 @@ func (t *Table) ListFinished(p codec.JobPlace, q Query, visit func(*Step) bool) 
 	}
 	return 0
 }
+
+// UsesSteps reports whether a subscription has a job with steps, or has lately finished one.
+func (t *Table) UsesSteps(sub uint32) bool { return t.HasJobsIn(sub) || t.finished.ofSub[sub] > 0 }
 
 // NumFinishedSteps returns the number of remembered steps of finished jobs.
 func (t *Table) NumFinishedSteps() int { return t.finished.steps }

@@ -2,6 +2,7 @@ package console
 
 import (
 	"context"
+	"errors"
 	"net/url"
 	"strconv"
 	"time"
@@ -77,7 +78,7 @@ func cancel(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 		return nil, badRequest{err}
 	}
 	jobs, err := broker.CancelMessage(ctx, id, q.Get("group"))
-	if err != nil {
+	if err != nil && !errors.Is(err, client.ErrJobEnded) {
 		return nil, err
 	}
 	n := 0

@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/admin/messagejson"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -67,7 +66,7 @@ var clientErrors = []struct {
 	{client.ErrGroupNotFound, http.StatusNotFound, "group_not_found"},
 	{client.ErrMessageNotFound, http.StatusNotFound, "message_not_found"},
 	{client.ErrHandleNotFound, http.StatusNotFound, "message_not_found"},
-	{messagejson.ErrNoGroup, http.StatusConflict, "no_group"},
+	{client.ErrNoGroup, http.StatusConflict, "no_group"},
 	{client.ErrSignalTooLate, http.StatusConflict, "too_late"},
 	{client.ErrJobEnded, http.StatusGone, "job_ended"},
 	{client.ErrSignalTooEarly, http.StatusServiceUnavailable, "too_early"},

@@ -62,11 +62,7 @@ func (x *exchange) cancel() error {
 	if _, err = x.find(ctx, job); err != nil && !errors.Is(err, client.ErrNotAllowed) {
 		return err
 	}
-	jobs, err := x.login.client.CancelJob(ctx, job)
-	if err != nil {
-		return err
-	}
-	answer, err := messagejson.Cancellations(jobs)
+	answer, err := messagejson.Cancellations(x.login.client.CancelJob(ctx, job))
 	if err != nil {
 		return err
 	}

@@ -83,6 +83,7 @@ class TaskJob(Generic[_R]):
         self._is_confirmed = True  # the id is known to be that of a job of this task
         self._unique_keys: list[str] = []  # the job has one of them
         self._may_be_in_outbox = False  # an outbox may have returned the caller's key
+        self._token: str | None = None  # the job's message must have it; see history.TOKEN
         self.id = id
         """The message id. With it, another process gets this job from TaskSender.job.
 
@@ -171,17 +172,22 @@ class TaskJob(Generic[_R]):
 
     def signal(self, name: str, value: object, *, key: str = "") -> bool:
         """Stores a value for the job's step.wait. Returns False if the job has a signal with this name and key."""
+        if self._token is not None:
+            self._identify()
         return self._sender._finish(self._signalling(name, value, key))
 
     async def asignal(self, name: str, value: object, *, key: str = "") -> bool:
         """Like signal, without blocking the event loop."""
+        if self._token is not None:
+            await self._aidentify()
         return await self._sender._afinish(self._signalling(name, value, key))
 
     def _signalling(self, name: str, value: object, key: str) -> tracking.Steps[bool]:
         """The broker checks the task, so the user needs no right to look at the topic."""
 
         def signal(job: JobRef) -> tracking.Steps[bool]:
-            return tracking.signal(job, name, value, self._sender._timeout, self._task.name, key)
+            in_group = job._replace(group=self._task.topic)
+            return tracking.signal(in_group, name, value, self._sender._timeout, self._task.name, key)
 
         return search.until_found(
             self._refs(), lambda job: self._sender._on_shard(signal, job), self._seconds_to_change()
@@ -216,7 +222,7 @@ class TaskJob(Generic[_R]):
                 on_shard = functools.partial(sender._on_shard, locate)
                 yield from search.until_found(refs, on_shard, 0 if self.id else look_for, end_by)
             look_for = 0
-        yield from tracking.identify(refs, self._task.name, end_by, sender._timeout, must_exist, look_for)
+        yield from tracking.identify(refs, self._task.name, end_by, sender._timeout, must_exist, look_for, self._token)
 
     def _group_to_follow(self, status: JobStatus) -> str:
         if not self._is_confirmed:
@@ -351,9 +357,11 @@ class TaskSender(Generic[_P, _R]):
     def job(self, id: str | None = None, *, unique_key: str | None = None, shard: str = "") -> TaskJob[_R]:
         """Returns the job with an id, or the job that is sent with ``options(unique_key=...)``. It asks no broker.
 
-        The job's methods raise JobNotFound for the job of another task, so the id may come from a URL. That check reads
-        the job's message. Once retention has deleted it, wait raises NoResult instead of returning a result. Without
-        the right to look at the topic, cancel skips the check.
+        Ids can be guessed, so name a job in a URL by a random unique key, such as ``secrets.token_urlsafe()``.
+
+        The job's methods raise JobNotFound for the job of another task. That check reads the job's message. Once
+        retention has deleted it, wait raises NoResult instead of returning a result. Without the right to look at the
+        topic, cancel skips the check.
 
         ``unique_key`` may also be the result of outbox.add. If an outbox may be in use, a wait looks for a missing job
         for up to 30 seconds. A key finds its job while that is delayed, open or dead, and at least until the key

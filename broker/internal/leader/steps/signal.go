@@ -1,7 +1,9 @@
 package steps
 
 import (
+	"bytes"
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -9,6 +11,8 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/state/access"
+	"github.com/leasemq/leasemq/internal/state/steptable"
+	"github.com/leasemq/leasemq/internal/storage/history"
 	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
@@ -20,6 +24,8 @@ type signal struct {
 	*protocol.SignalRequest
 	user  *access.User
 	login request.Login
+
+	earlier steptable.Records // of the signal that makes this one a duplicate
 }
 
 // Signal decides a SIGNAL.
@@ -29,12 +35,28 @@ func (ss *Steps) Signal(o *request.Request, r *protocol.SignalRequest) {
 	if o.Refused(ss.checkValue(r.Name, r.Value)) {
 		return
 	}
+	comparesValues := o.Features&protocol.FeatureSignalValues != 0
 	find := &protocol.FindMessageRequest{MessageID: r.MessageID, Handle: r.Handle, Topic: r.Topic, UniqueKey: r.UniqueKey}
 	ss.FindMessageThen(o, find, &protocol.SignalAnswer{}, func(id codec.MessageID, found *node.FoundMessage) (protocol.Body, error) {
 		answer, err := &protocol.SignalAnswer{}, error(nil)
 		ss.Hold(func(*journal.Tx) { err = s.decide(id, found, answer) })
+		if err == nil && answer.Outcome == protocol.SignalDuplicate && comparesValues {
+			answer.Outcome, err = s.compareWithEarlier()
+		}
 		return answer, err
 	})
+}
+
+// compareWithEarlier tells a repetition from a signal with another value. It reads the log, and so runs without the lock.
+func (s *signal) compareWithEarlier() (protocol.SignalOutcome, error) {
+	earlier, err := s.ReadStep(&history.Reader{Log: s.Log, ReadAt: s.Messages.ReadLog}, s.earlier)
+	if _, temporary := errors.AsType[*protocol.TemporaryError](err); temporary {
+		return 0, err
+	}
+	if err != nil || !bytes.Equal(earlier.Value, s.Value) { // the job cannot read a lost value either
+		return protocol.SignalDiffers, nil
+	}
+	return protocol.SignalDuplicate, nil
 }
 
 func (s *signal) decide(id codec.MessageID, found *node.FoundMessage, a *protocol.SignalAnswer) (err error) {
@@ -53,7 +75,7 @@ func (s *signal) decide(id codec.MessageID, found *node.FoundMessage, a *protoco
 		return err
 	}
 	a.MessageID, a.Topic = id, topic
-	sub, ok, err := s.subscription(found.Topic, topic)
+	sub, ok, err := s.subscription(found, topic)
 	switch {
 	case err != nil:
 	case found.State == protocol.MessageTakenBack:
@@ -71,18 +93,20 @@ func (s *signal) decide(id codec.MessageID, found *node.FoundMessage, a *protoco
 }
 
 // subscription returns the subscription whose job gets the signal. ok is false if it does not exist yet.
-func (s *signal) subscription(topicID uint32, topic string) (sub lease.Sub, ok bool, err error) {
+func (s *signal) subscription(found *node.FoundMessage, topic string) (sub lease.Sub, ok bool, err error) {
 	g, exists := s.State.Sessions.GroupNamed(cmp.Or(s.Group, topic))
 	if exists {
-		sub, ok = s.State.Leases.Find(g.ID, topicID)
+		sub, ok = s.State.Leases.Find(g.ID, found.Topic)
 	}
 	reads := ok && !s.IsUnsubscribed(sub.Slot)
-	if subs := s.SubsToWaitIn(topicID); !reads && s.Group == "" && len(subs) > 0 {
+	if subs := s.SubsToWaitIn(found.Topic); !reads && s.Group == "" && len(subs) > 0 {
 		if len(subs) > 1 {
 			return sub, false, invalid("name a group, because %d groups read the topic %s", len(subs), topic)
 		}
-		sub, ok = s.State.Leases.At(subs[0]), true
+		sub = s.State.Leases.At(subs[0])
 		g, _ = s.State.Sessions.GroupByID(sub.Group)
+		// A job with a tag may be a task, whose own group has yet to start beside one that only audits the topic.
+		ok = found.HasTag("") || s.table.UsesSteps(sub.ID) || g.Rules.Assigned
 	}
 	if ok && g.Rules.Assigned {
 		return sub, false, request.Refusal(protocol.GroupModeConflict, 0, "the group has assigned queues, so its jobs have no steps")
@@ -98,6 +122,7 @@ func (s *signal) store(job codec.JobPlace, id codec.MessageID) (protocol.SignalO
 	}
 	d := s.table.DecideSignal(job, s.Name, s.Key, nowMs)
 	if d.Outcome != protocol.SignalStored {
+		s.earlier, _ = s.table.RecordsOf(job, d.Record.Hash)
 		return d.Outcome, nil
 	}
 	err := s.checkJobLimits(job, d.Record.Op == codec.StepReplace)

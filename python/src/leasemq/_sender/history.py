@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hmac
 import struct
 import time
 from collections.abc import Generator
@@ -18,6 +19,9 @@ _FOUND = struct.Struct("<B16sHQQ8xQ")
 _GROUP_ROW = struct.Struct("<B7xQ24x")
 _ATTEMPT = struct.Struct("<BHIQ8x")
 _RECORD_ID, _RECORD_MESSAGE = slice(88, 104), slice(104, None)
+TOKEN = "django-token"
+"""The property with the random part of a Django result's id. Message ids can be guessed."""
+_PROPERTY_HEAD = struct.Struct("<BH")
 _RUNNING, _FAILED, _REJECTED, _MISSED_DEADLINE = 2, 1, 2, 5
 
 
@@ -39,6 +43,8 @@ class History(NamedTuple):
     tag: str
     body: bytes
     """Empty if another client has compressed it."""
+    token: str
+    """The property TOKEN, or ""."""
     sent_at: datetime
     attempts: list[PastAttempt]
     """The last 16, oldest first."""
@@ -93,8 +99,10 @@ def find_id(job: JobRef, answer_by: float) -> Generator[Request, bytes, bytes]:
     return place.job.id
 
 
-def has_tag(job: JobRef, tag: str, answer_by: float, must_exist: bool) -> Generator[Request, bytes, bool | None]:
-    """Reports whether the job's message is in the job's topic and has the tag.
+def has_tag(
+    job: JobRef, tag: str, answer_by: float, must_exist: bool, token: str | None = None
+) -> Generator[Request, bytes, bool | None]:
+    """Reports whether the job's message is in the job's topic and has the tag, and the token unless that is None.
 
     Returns None if the user may not read the message, or if retention has deleted it. An unknown message may still have
     a result, so that is None too, unless the message ``must_exist``: another task's message could get its id next.
@@ -114,7 +122,15 @@ def has_tag(job: JobRef, tag: str, answer_by: float, must_exist: bool) -> Genera
         return False
     if place.state == jobwire.RECALLED:  # it cannot be read, but it has no result either
         return True
-    return _parse_record(record)[0] == tag if record else None
+    if not record:
+        return None
+    stored_tag, _, stored_token = _parse_record(record)
+    return stored_tag == tag and (token is None or is_same_token(token, stored_token))
+
+
+def is_same_token(given: str, stored: str) -> bool:
+    """Compares two tokens in constant time."""
+    return hmac.compare_digest(given.encode(errors="replace"), stored.encode())
 
 
 def read_traceback(job: JobRef, answer_by: float) -> Generator[Request, bytes, str]:
@@ -175,13 +191,18 @@ def _parse_peek(body: bytes) -> bytes:
     return records[rows[0][0] :][: rows[0][1]] if rows else b""
 
 
-def _parse_record(record: bytes) -> tuple[str, bytes]:
-    """Returns the tag and the body. The package cannot decompress, so it returns a compressed body as empty."""
+def _parse_record(record: bytes) -> tuple[str, bytes, str]:
+    """Returns the tag, the body and the token. The package cannot decompress, so a compressed body is empty."""
     message = record[_RECORD_MESSAGE]
     compression, _, *lengths, body_bytes, _ = wire._MESSAGE_HEAD.unpack_from(message)
     body_at = len(message) - body_bytes
     tag = message[body_at - sum(lengths) :][: lengths[0]].decode(errors="replace")
-    return tag, b"" if compression else message[body_at:]
+    properties, token = _Reader(message[body_at - lengths[-1] : body_at]), ""
+    while properties.has_more():
+        name, value = map(properties.take, _PROPERTY_HEAD.unpack(properties.take(_PROPERTY_HEAD.size)))
+        if name == TOKEN.encode():
+            token = value.decode(errors="replace")
+    return tag, b"" if compression else message[body_at:], token
 
 
 def _parse_attempts(body: bytes) -> list[PastAttempt]:

@@ -70,6 +70,7 @@ def job_ref(job: Sent | str | None, topic: str, unique_key: str, group: str) -> 
     if not isinstance(job, Sent | str):
         raise TypeError(f"job must be a message id or the result of send, not {type(job).__name__}")
     id, shard = (job.id, job.shard) if isinstance(job, Sent) else (job, "")
+    id = id.partition(".")[0]  # the id of a Django result ends with a token
     return JobRef(jobwire.parse_id(id), topic=topic, group=group, shard=shard)
 
 
@@ -93,11 +94,17 @@ def locate(job: JobRef, end_by: float, patience: float) -> Steps[_T]:
 
 
 def identify(
-    jobs: Sequence[JobRef], tag: str, end_by: float, patience: float, must_exist: bool, look_for: float
+    jobs: Sequence[JobRef],
+    tag: str,
+    end_by: float,
+    patience: float,
+    must_exist: bool,
+    look_for: float,
+    token: str | None,
 ) -> Steps[tuple[str, bool]]:
     """Yields the id of the first of jobs that exists within ``look_for`` seconds, and whether its task was checked.
 
-    Raises JobNotFound, also for another task's job.
+    Raises JobNotFound, also for another task's job, and for one with another token unless that is None.
     """
 
     def answer_by() -> float:
@@ -110,7 +117,7 @@ def identify(
     job, key = yield from search.until_found(jobs, find, look_for, end_by)
     # A key is the name of its task, a colon and the caller's key. With a second colon, the name could end at either.
     key_names_task = key.count(b":") == 1 and key.startswith(f"{tag}:".encode())
-    matches = key_names_task or (yield from history.has_tag(job, tag, answer_by(), must_exist))
+    matches = key_names_task or (yield from history.has_tag(job, tag, answer_by(), must_exist, token))
     if matches is False:
         raise JobNotFound(f"there is no job {format_id(job.id)} of the task {tag}")
     yield format_id(job.id), bool(matches)
@@ -226,7 +233,8 @@ def signal(job: JobRef, name: str, value: object, patience: float, tag: str = ""
     if outcome == jobwire.SIGNAL_ENDED:
         raise JobEnded(f"{what} has finished, with or without an earlier copy of the signal {name!r}")
     if outcome == jobwire.SIGNAL_LATER:
-        raise SignalTooEarly(f"{what} is delayed, or its group does not read the topic yet; send the signal later")
+        advice = "send the signal later" + ("" if job.group else ", or name the group")
+        raise SignalTooEarly(f"{what} is delayed, or its group does not read the topic yet; {advice}")
     if outcome not in (jobwire.SIGNAL_STORED, jobwire.SIGNAL_DUPLICATE):
         raise jobwire.not_found(job)
     yield outcome == jobwire.SIGNAL_STORED

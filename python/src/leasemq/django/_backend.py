@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import secrets
 from dataclasses import replace
 from datetime import datetime, timedelta
 from functools import cached_property
@@ -25,7 +26,7 @@ from .._errors import Error, JobNotFound, NoResult
 from .._message import Message, Priority, check_name
 from .._result import Result
 from .._sender import jobwire
-from .._sender.history import History, read_history
+from .._sender.history import TOKEN, History, is_same_token, read_history
 from . import _tasks
 from ._options import Options
 
@@ -98,7 +99,8 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
         result = _tasks.new_result(task, "", self.alias, args, kwargs, timezone.now())
         topic, message = self._topic_of(task.queue_name), self._message_of(result)
         if self._options.outbox is None:
-            result = replace(result, id=self._options.app._send_one(topic, message).id)
+            sent = self._options.app._send_one(topic, message)
+            result = replace(result, id=_tasks.result_id(sent.id, message.properties))
         else:
             result = replace(result, id=self._add_to_outbox(self._options.outbox, topic, message))
         task_enqueued.send(type(self), task_result=result)
@@ -111,7 +113,8 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
             _tasks.encode(result),
             tag=task.module_path,
             delay=_tasks.aware(task.run_after) if task.run_after else 0,
-            properties={"leasemq-priority": level},  # even "normal" gives a new topic priorities
+            # Even the priority "normal" gives a new topic priorities.
+            properties={"leasemq-priority": level, TOKEN: secrets.token_urlsafe(16)},
             priority=level,
         )
 
@@ -137,12 +140,15 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
         app = self._options.app
         if app._stand_in:
             raise Error("inline does not imitate Django's get_result; test with one of Django's own backends")
+        message_id, _, token = str(result_id).partition(".")
         try:
-            id = jobwire.parse_id(str(result_id))
+            id = jobwire.parse_id(message_id)
         except ValueError as error:
             raise TaskResultDoesNotExist(str(error)) from None
         try:
             history = app._finish(app._on_shard(lambda _: read_history(id, app._timeout), jobwire.JobRef(id)))
+            if not is_same_token(token, history.token):
+                raise jobwire.not_found(jobwire.JobRef(id))
             result = self._result_of(history)
             if result.status == TaskResultStatus.SUCCESSFUL:
                 _tasks.update(result, _return_value=_return_value(history))
@@ -168,7 +174,7 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
         if task is None:
             raise JobNotFound(f"the job {id} does not belong to a task of this backend that this process has imported")
         try:
-            result = self._decode(task, id, answer.job.topic, history.body)
+            result = self._decode(task, _tasks.result_id(id, {TOKEN: history.token}), answer.job.topic, history.body)
         except CannotRun as error:
             raise JobNotFound(f"the job {id} cannot be read: {error}") from None
 

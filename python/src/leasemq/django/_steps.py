@@ -48,11 +48,14 @@ def job(task: tasks.Task, result_id: str, /) -> TaskJob[Any]:
     sent = _SentTask(task)
     options = sent.backend._options
     # The option may have changed since the task was enqueued, so the form of the id overrides it.
-    is_key = not jobwire.is_id(result_id) if options.outbox else search.is_token(result_id)
-    found: TaskJob[Any] = TaskJob(options.app, sent, "" if is_key else result_id)
+    message_id, _, token = result_id.partition(".")
+    is_key = not jobwire.is_id(message_id) if options.outbox else search.is_token(result_id)
+    found: TaskJob[Any] = TaskJob(options.app, sent, "" if is_key else message_id)
     found._is_confirmed = False
     if is_key:
         found._unique_keys, found._may_be_in_outbox = [result_id], True
+    else:
+        found._token = token
     return found
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import sys
+from collections.abc import Mapping
 from datetime import datetime
 from itertools import pairwise
 from typing import Any
@@ -18,6 +19,7 @@ from django.utils import timezone
 
 from .._definition import CannotRun
 from .._message import to_json
+from .._sender.history import TOKEN
 from ._modules import import_task_modules
 
 HAS_STEPS = "_leasemq_has_steps"  # an attribute of the function, because Task.using keeps only Django's fields
@@ -42,6 +44,12 @@ def discover() -> dict[str, Task]:
 def find(path: str) -> Task | None:
     """Looks a task up. The path comes from a message, so it is never imported."""
     return _known.get(path) or discover().get(path)
+
+
+def result_id(message_id: str, properties: Mapping[str, str] | None) -> str:
+    """Returns the id of a message's TaskResult, which may appear in a URL. Other senders' messages have no token."""
+    token = (properties or {}).get(TOKEN)
+    return f"{message_id}.{token}" if token else message_id
 
 
 def new_result(task: Task, id: str, alias: str, args: Any, kwargs: Any, enqueued_at: datetime | None) -> TaskResult:

@@ -64,7 +64,8 @@ class _DjangoTask(Definition):
         self.cron = None
 
     def bind(self, job: Job) -> Callable[[Job], object]:
-        id = (self._backend._options.outbox and job.unique_key) or job.id  # as enqueue has returned it
+        # This is the id that enqueue has returned.
+        id = (self._backend._options.outbox and job.unique_key) or _tasks.result_id(job.id, job.properties)
         return partial(self._run, self._backend._decode(self._task, id, job.topic, job.body))
 
     def stores_none(self) -> bool:
