@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/storage/retention"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -89,6 +90,7 @@ func TestJobsWithoutAWorkerAreDeliveredAfter400Days(t *testing.T) {
 				b.c.send("jobs", codec.Message{Body: []byte(sent[2*i])}, after(time.Hour, sent[2*i+1]))
 				b.work(8, 80*24*time.Hour)
 				b.wantShortLog()
+				b.advance(retention.IdleGraceMs * time.Millisecond) // a hold would end only after its warning
 			}
 			b.commit()
 			b.e.Abort()
@@ -271,13 +273,38 @@ func TestRefusedSendNamesWhatFillsTheDisk(t *testing.T) {
 				if why := p.refusalOfSend(p.c); !strings.HasSuffix(why, command) {
 					t.Fatalf("the refusal is %q", why)
 				}
+				before := p.e.Log().Stats().Segments
 				run(p)
+				if p.e.leader().Kept() != nil {
+					t.Error("the advice has outlived its command")
+				}
+				p.within(60, "a much shorter log", p.tick, func() bool { return p.e.Log().Stats().Segments <= before*2/3 })
 				p.wantSendsToResume()
 				p.wantDrained("t")
 				p.wantDrained("other")
 			})
 		}
 	}
+}
+
+func TestFreeingADiskStopsAtAGroupThatLags(t *testing.T) {
+	t.Parallel()
+	p := newPressureRig(t, 30*pressureSegment, 0)
+	p.addTopic("other")
+	for p.send("t", 50, pressureJob{body: 4000}) {
+		if segment := p.e.Log().Appended() / pressureSegment; segment > 6 && segment < 18 {
+			p.send("other", 100, pressureJob{body: 4000})
+		}
+	}
+	p.tick()
+	p.c.ok(protocol.OpSetFilter, 0, &protocol.SetFilterRequest{Group: "t", Topic: "t", Tags: []string{codec.UnsubscribedTag}}, nil)
+	for range 30 {
+		p.tick()
+	}
+	if k := p.e.leader().Kept(); k != nil || p.removed() == 0 || p.copied() > 0 {
+		t.Errorf("%d segments were deleted, %d jobs were copied, and the log is kept: %+v", p.removed(), p.copied(), k)
+	}
+	p.wantDrained("other")
 }
 
 func TestRefusedSendNamesNothingThatItsUserMayNotSee(t *testing.T) {

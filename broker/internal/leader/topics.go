@@ -152,7 +152,7 @@ func (ad *admin) deleteTopic(o *request.Request, r *protocol.NameRequest) {
 	ad.DropQueues(id, queues)
 	ad.Tasks.Forget(0, id)
 	ad.subs.leasesEnded(groups)
-	ad.Retention.Vacate()
+	ad.Retention.VacateTopic(id)
 }
 
 // purgeTopic removes all messages of a topic and revokes their leases. Groups continue with the next new message.
@@ -189,7 +189,7 @@ func (ad *admin) purgeTopic(o *request.Request, r *protocol.NameRequest) {
 		}
 	}
 	ad.subs.leasesEnded(ad.subs.groupsOf(rec.ID))
-	ad.Retention.Vacate()
+	ad.Retention.VacateTopic(rec.ID)
 }
 
 // isEmpty reports whether a topic has no message that is queued, delayed or kept for a group.

@@ -46,15 +46,31 @@ func (k *KeptLog) awaitsGroup() bool { return k.group == 0 && k.topics != nil }
 func (r *Retention) Kept() *KeptLog { return r.kept.Load() }
 
 // Dismiss must be called when a group is deleted, or unsubscribes from a topic. If Kept names that group and the disk is
-// full, the operator expects space. The present log is then deleted early, as with Policy.Bytes, while sends are refused.
-// Any goroutine may call it.
+// full, the operator expects space, so the older half of the log is deleted without waiting for Policy.Age. Any goroutine
+// may call it.
 func (r *Retention) Dismiss(group uint32, diskIsFull bool) {
-	if k := r.Kept(); k != nil && k.group == group {
-		if diskIsFull {
-			r.dismissedAt.Store(r.log.Appended())
-		}
-		r.Vacate()
+	k := r.Kept()
+	if k == nil || k.group != group {
+		return
 	}
+	if diskIsFull {
+		r.dismissedEnd.Store(r.log.SegmentEnd(k.From + (r.log.Appended()-k.From)/2))
+	}
+	r.kept.CompareAndSwap(k, nil)
+	r.Vacate()
+}
+
+// VacateTopic is Vacate for a topic that was purged or deleted. Kept then no longer names it.
+func (r *Retention) VacateTopic(topic uint32) {
+	if k := r.Kept(); k != nil && slices.Contains(k.topics, topic) {
+		r.kept.CompareAndSwap(k, nil)
+	}
+	r.Vacate()
+}
+
+// isDismissed reports whether the segment is to be deleted because of Dismiss. Policy.Bytes frees a full disk by itself.
+func (s *segment) isDismissed() bool {
+	return s.r.Policy.Bytes <= 0 && s.end <= s.r.dismissedEnd.Load() && !s.awaitsStandby()
 }
 
 // reader is a group, or the first group of a topic that has none.

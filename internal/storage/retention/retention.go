@@ -143,7 +143,7 @@ type Retention struct {
 	vacated         atomic.Bool   // Vacate was called, and the oldest segment has not been examined since
 	vacatedAt       atomic.Uint64 // end of the log at the last call of Vacate or noteRemoval
 	purgedAt        atomic.Uint64 // end of the log at the last call of Vacate
-	dismissedAt     atomic.Uint64 // end of the log when the group that filled the disk was dismissed
+	dismissedEnd    atomic.Uint64 // the log below this position is deleted early; see Dismiss
 	nextReviewAt    atomic.Uint64 // end of the log at which the oldest segment is reviewed before nextReviewMs
 	removed, copied atomic.Uint64
 	keptUnread      atomic.Uint64 // see KeptUnread
@@ -247,6 +247,10 @@ func (r *Retention) Review(run background.Run, short bool) (Outcome, error) {
 	deleted, err := s.retire()
 	if s.early && s.held != "" && !s.retrySoon && !deleted && err == nil {
 		s, deleted, err = s.retireIfSparse()
+	}
+	if s.early && !short && s.kept != nil { // Dismiss has freed enough, and a group may lag in log that has not expired
+		r.dismissedEnd.Store(0)
+		s.held, s.kept = "", nil
 	}
 	if vacated && (!s.examined || s.uncovered) {
 		r.vacated.Store(true) // keep the request until the segment has been examined and is covered

@@ -27,7 +27,7 @@ type segment struct {
 	unwanted    bool                       // the policy wants it deleted, or nothing in it can be read
 	force       bool                       // the log exceeds its hard limit, so it is deleted even if needed
 	diskLow     bool                       // the disk is nearly full, so sends are refused
-	early       bool                       // it is deleted only because the disk is nearly full
+	early       bool                       // it is deleted only because the disk is or was nearly full
 	notEarly    bool                       // an earlier pass of this review has failed to delete it early
 	sparse      bool                       // it is deleted because few of its messages are left (see sparse.go)
 	remaining   []queueRange               // the messages that are left in a sparse segment
@@ -226,7 +226,7 @@ func (s *segment) expiryReason() (why string) {
 	if s.isAged() {
 		return reasonAge
 	}
-	if s.early = s.diskLow && (p.Bytes > 0 || s.end <= s.r.dismissedAt.Load()) && !s.notEarly; s.early {
+	if s.early = (s.diskLow && p.Bytes > 0 || s.isDismissed()) && !s.notEarly; s.early {
 		return "the disk is nearly full"
 	}
 	return ""

@@ -40,7 +40,7 @@ func (s *segment) retireIfSparse() (second *segment, deleted bool, err error) {
 		second.terms.MaxNeeded = 0
 	}
 	if deleted, err = second.retire(); !second.unwanted {
-		second.unwanted, second.held, second.kept = true, s.held, s.kept
+		second.unwanted, second.early, second.held, second.kept = true, true, s.held, s.kept
 		second.declined = second.declined || s.declined
 	}
 	return second, deleted, err
