@@ -33,8 +33,8 @@ func (mux *Mux) Work(ctx context.Context, c *client.Client, opts ...client.WorkO
 // different topics can overlap. For pools of different sizes, use one Mux per topic.
 //
 // Run first creates missing topics and groups, and puts the tasks' schedules. A new topic gets priorities. A new group
-// gets o.Profile, by default "jobs", with room for the tasks' Retries and Timeout. An existing group gets room for a Timeout
-// beyond the profile's limit, and Run logs a warning if its other limits are too low. The broker deletes the schedule of a
+// gets o.Profile, by default "jobs", with room for the tasks' Retries and Timeout. An existing group gets that room
+// where they exceed the profile's limits. Run logs a warning if an operator has set lower ones. The broker deletes the schedule of a
 // task that no longer has one.
 //
 // Run also stores each task's rule for unique keys, and removes the stored rule of a task that states none.
