@@ -171,9 +171,7 @@ func (l *load) send(ctx context.Context, producer int, p *client.Producer) {
 		}
 		time.Sleep(sendTick)
 	}
-	if err := p.Flush(ctx); err != nil && ctx.Err() == nil {
-		l.fail(fmt.Errorf("bench: %w", err))
-	}
+	_ = p.Flush(ctx) // the callbacks have recorded the failures
 }
 
 // sendAndWait is like send, but waits for each answer. A message that is overdue by then is sent at once.

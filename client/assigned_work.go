@@ -176,7 +176,7 @@ func (q *queueRun) handle(t *turn) {
 			}
 		}
 		var o [1]outcome
-		outcomesOf(err, t.ctx.why(), o[:])
+		outcomesOf(err, t.ctx.why(), handlerInput{deliveries: t.deliveries()}, o[:])
 		o[0].applyRetryLimit(&t.d)
 		t.ctx.endCall()
 		q.finish(t, &o[0])

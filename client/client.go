@@ -180,10 +180,13 @@ func (c *Client) Logger() *slog.Logger { return c.link.opts.Logger }
 
 // Close shuts the client down, and returns when its goroutines have ended, except for SendAsync callbacks.
 //
-// Close sends the messages that SendAsync has queued, and unregisters open sessions, which releases their leases. It waits
-// up to a second for both; to wait longer, call Producer.FlushAndCheck first. After that, waiting calls fail with
-// ErrClosed, and sends and changes to topics or groups that were already transmitted fail with ErrOutcomeUnknown. Close
-// logs how many messages of SendAsync were not confirmed, including those that have failed earlier without a callback.
+// Close first unregisters open sessions, which releases their leases, and waits up to a second for that. It then waits
+// until the broker has answered the messages that SendAsync has queued, for at most their ProducerOptions.RetryFor. After
+// that, waiting calls fail with ErrClosed, and sends and changes to topics or groups that were already transmitted fail
+// with ErrOutcomeUnknown.
+//
+// Close returns and logs an error if any of those messages is not confirmed. The error includes earlier failures of
+// SendAsync that neither a callback nor Producer.Flush has reported.
 //
 // Close does not unregister the session of a running Consumer, because handlers may still be working. It cancels them, and
 // their outcomes are not reported. If the Consumer has a will, as in Work, one goroutine keeps the will in place, and the
@@ -205,18 +208,13 @@ func (c *Client) Close() error {
 	c.link.will.outlast(sessions)
 	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
-	answered := c.link.asyncSends.finish()
+	answered, giveUpAt := c.link.asyncSends.finish()
 	c.leave(ctx, sessions)
 	close(left)
-	if answered != nil {
-		select {
-		case <-answered:
-		case <-ctx.Done():
-		}
-	}
+	c.link.awaitSends(ctx, answered, giveUpAt)
 	c.link.close()
 	c.heart.stop()
-	return nil
+	return c.link.asyncSends.droppedError()
 }
 
 func init() {
@@ -232,7 +230,7 @@ func init() {
 	}
 }
 
-// leaveTimeout is how long Client.Close waits for the broker to confirm its messages and the end of its sessions.
+// leaveTimeout is how long Client.Close waits for the broker to confirm the end of its sessions.
 const leaveTimeout = time.Second
 
 // leave ends sessions, and waits until the broker knows that, if there is a connection.

@@ -212,11 +212,8 @@ func (k *Consumer) RunBatch(ctx context.Context, h BatchHandler) error {
 		return invalid(protocol.OpRegister, "no handler")
 	}
 	return k.run(ctx, k.opts.Batch, func(w *work) error {
-		batch := make([]*Delivery, len(w.jobs))
-		for i, j := range w.jobs {
-			batch[i] = j.d
-		}
-		return h(w.ctx, batch)
+		w.batch = w.deliveries()
+		return h(w.ctx, w.batch)
 	})
 }
 

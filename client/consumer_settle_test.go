@@ -241,7 +241,7 @@ func TestConsumerBatches(t *testing.T) {
 		}
 		s.p.settled(r, protocol.SettleResult{}, protocol.SettleResult{})
 
-		for _, err := range []error{errors.New("all"), &BatchError{Errs: []error{nil}}, fmt.Errorf("wrapped: %w", &BatchError{})} {
+		for _, err := range []error{errors.New("all"), &BatchError{Errs: []error{nil}}, fmt.Errorf("wrapped: %w", &BatchError{Errs: []error{}})} {
 			s.give("a", "b")
 			<-batches
 			results <- err

@@ -113,24 +113,37 @@ func deliverOffline(payload []byte, group string, earlier []Attempt, steps any) 
 }
 
 // runOffline calls h on the caller's goroutine, so that the handler may call the methods of a testing.T.
-func runOffline(ctx context.Context, h Handler, d *Delivery) clienthook.Report {
-	d.offline.saveCheckpoint(d.Checkpoint)
-	d.offline.maxFailures, _ = ctx.Value(clienthook.MaxFailuresKey{}).(int)
-	ctx, cancel := context.WithCancel(context.WithValue(ctx, deliveriesKey{}, []*Delivery{d}))
+func runOffline(ctx context.Context, h BatchHandler, deliveries []*Delivery) []clienthook.Report {
+	for _, d := range deliveries {
+		d.offline.saveCheckpoint(d.Checkpoint)
+		d.offline.maxFailures, _ = ctx.Value(clienthook.MaxFailuresKey{}).(int)
+	}
+	in := handlerInput{deliveries, slices.Clone(deliveries)}
+	ctx = context.WithValue(context.WithValue(ctx, deliveriesKey{}, in.deliveries), batchKey{}, in.batch)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	var r clienthook.Report
+	var returned clienthook.Report
 	func() {
 		defer func() {
 			if v := recover(); v != nil {
-				r.Err, r.Panicked = newPanicError(v), true
+				returned.Err, returned.Panicked = newPanicError(v), true
 			}
 		}()
-		r.Err = h(ctx, d)
+		returned.Err = h(ctx, in.batch)
 	}()
 
-	var decided [1]outcome
-	outcomesOf(r.Err, context.Cause(ctx), decided[:])
-	o := &decided[0]
+	decided := make([]outcome, len(deliveries))
+	outcomesOf(returned.Err, context.Cause(ctx), in, decided)
+	reports := make([]clienthook.Report, len(deliveries))
+	for i, d := range deliveries {
+		reports[i] = d.offlineReport(&decided[i], returned.Panicked)
+	}
+	return reports
+}
+
+// offlineReport describes the attempt that has ended with o.
+func (d *Delivery) offlineReport(o *outcome, panicked bool) clienthook.Report {
+	r := clienthook.Report{Err: o.err, Panicked: panicked}
 	if forced := d.forcedOutcome(); forced != nil && !errors.Is(r.Err, forced) {
 		r.Err, *o = forced, outcomeOf(forced, nil)
 	}

@@ -2,6 +2,7 @@ package client
 
 import (
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync"
 
@@ -40,16 +41,19 @@ func (d *Delivery) ensureReply() *reply {
 // the result is not stored. SetResult copies data, and replaces the result of an earlier call. With Session.Pop, ack the
 // message with Session.Ack, because AckReceipts sends no results.
 //
-// After an error the message can still be acked, and waiters then get ErrResultLost with that error as the reason.
+// A larger result is not an error, because a retry would repeat finished work. SetResult discards it and logs a warning,
+// and waiters get ErrResultLost with the reason.
 //
-// Errors: ErrTooLarge; ErrNotLeased in RunAssigned.
+// Errors: ErrNotLeased in RunAssigned.
 func (d *Delivery) SetResult(data []byte) error {
 	if d.turn != nil {
 		return notLeased(protocol.OpFinish)
 	}
-	if err := d.checkResult(len(data)); err != nil {
-		d.DiscardResult(err.Message)
-		return err
+	if most := d.resultLimit(); len(data) > most {
+		reason := fmt.Sprintf("the result has %d bytes, but the limit is %d: store it elsewhere and return its name", len(data), most)
+		d.DiscardResult(reason)
+		d.logger().Warn("a job is acked if it succeeds, but its result is discarded", "topic", d.Topic, "message", d.ID, "error", reason)
+		return nil
 	}
 	d.ensureReply().setResult(protocol.ResultStored, slices.Clone(data))
 	return nil
@@ -78,17 +82,22 @@ func (r *reply) isEmpty() bool {
 	return r.kind == protocol.ResultNone && r.produced == 0
 }
 
-// checkResult returns why the broker would not store a result of n bytes, or nil.
-func (d *Delivery) checkResult(n int) *StatusError {
-	most := MaxResultBytes
-	if d.session != nil { // it is nil in a Delivery that a handler's unit test has built
-		most = min(most, d.session.client.link.limits.Load().body)
+// resultLimit returns the size of the largest result that the broker would store.
+func (d *Delivery) resultLimit() int {
+	if d.session == nil { // a handler's unit test has built the Delivery
+		return MaxResultBytes
 	}
-	if n > most {
-		return &StatusError{Op: protocol.OpFinish, Status: protocol.TooLarge, Detail: uint64(most),
-			Message: fmt.Sprintf("the result has %d bytes, but the limit is %d: store it elsewhere and return its name", n, most)}
+	return min(MaxResultBytes, d.session.client.link.limits.Load().body)
+}
+
+func (d *Delivery) logger() *slog.Logger {
+	switch {
+	case d.run != nil:
+		return d.run.opts.Logger
+	case d.session != nil:
+		return d.session.client.Logger()
 	}
-	return nil
+	return slog.Default()
 }
 
 // finishEntries returns the entries of a FINISH that replaces the ACK of leases with the given entries, or nil if no

@@ -118,7 +118,7 @@ func ExampleProducer_SendAsync() {
 			log.Fatal(err) // it was not taken: the callback is not called
 		}
 	}
-	if err := p.FlushAndCheck(ctx); err != nil {
+	if err := p.Flush(ctx); err != nil {
 		log.Fatal(err)
 	}
 	fmt.Println(stored, "stored")

@@ -19,6 +19,9 @@ import (
 //	RetryAfter(err, d)     the attempt has failed, and the message is retried after d
 //	another error, panic   the attempt has failed, and the message is retried after the group's back-off
 //
+// These errors may be wrapped. If errors are joined, the message is acked only if each of them is ErrDuplicate. A
+// suspension, a postponement or a rejection, in that order, overrides the errors beside it.
+//
 // The broker stores the error text with the message. A panic is recovered, and is logged and stored with its stack.
 // WithStack has the stack of an ordinary error stored too. If the group limits failures (GroupOptions.MaxFailures, or a
 // profile), the failure that reaches the limit makes the message a dead letter. Delivery.Attempts returns the earlier
@@ -32,11 +35,12 @@ import (
 type Handler func(ctx context.Context, d *Delivery) error
 
 // BatchHandler processes several messages. Its return value applies to all of them, as for a Handler, unless it is a
-// *BatchError. The context is cancelled when the lease of any of the messages is lost.
+// *BatchError. An ordinary error outside a BatchError fails all of them, whatever is joined with it. The context is
+// cancelled when the lease of any of the messages is lost.
 type BatchHandler func(ctx context.Context, batch []*Delivery) error
 
 // ErrDuplicate is returned by a handler that finds its work already done. The message is acked and counted as a
-// duplicate.
+// duplicate, unless another error is joined with it, as by errors.Join or a second %w.
 var ErrDuplicate = errors.New("leasemq: the work was done already")
 
 // These errors explain why a handler's context was cancelled. Test for them with errors.Is, in the result of
@@ -90,29 +94,6 @@ func (e ErrReject) Error() string {
 		return "rejected"
 	}
 	return string(e)
-}
-
-// BatchError gives each message of a batch its own outcome. A handler that returns a nil *BatchError acks all messages.
-type BatchError struct {
-	Errs []error // one entry per message, in order; nil acks the message
-}
-
-func (e *BatchError) Error() string {
-	if e == nil {
-		return "leasemq: no message failed"
-	}
-	n, first := 0, error(nil)
-	for _, err := range e.Errs {
-		if err != nil {
-			if n++; first == nil {
-				first = err
-			}
-		}
-	}
-	if n == 0 {
-		return fmt.Sprintf("leasemq: none of %d messages failed", len(e.Errs))
-	}
-	return fmt.Sprintf("leasemq: %d of %d messages: %v", n, len(e.Errs), first)
 }
 
 // HungHandler identifies a message whose handler did not return.

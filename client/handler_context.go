@@ -34,6 +34,9 @@ type handlerCall interface{ deliveries() []*Delivery }
 // deliveriesKey is the key under which a handler's context has the []*Delivery of its call, for OutcomesOf.
 type deliveriesKey = clienthook.DeliveriesKey
 
+// batchKey is the key under which a handler's context has handlerInput.batch.
+type batchKey struct{}
+
 // endCall cancels the context of a handler that has returned.
 func (c *workContext) endCall() {
 	c.mu.Lock()
@@ -106,12 +109,16 @@ func (c *workContext) Err() error {
 
 // Value uses the underlying context, which is how context.Cause and derived contexts find it.
 func (c *workContext) Value(key any) any {
-	if _, ok := key.(deliveriesKey); !ok {
+	_, wantsBatch := key.(batchKey)
+	if _, ok := key.(deliveriesKey); !ok && !wantsBatch {
 		return c.make().Value(key)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.call == nil {
+	if w, ok := c.call.(*work); ok && wantsBatch {
+		return w.batch
+	}
+	if c.call == nil || wantsBatch {
 		return nil
 	}
 	return c.call.deliveries()

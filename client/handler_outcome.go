@@ -5,8 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"time"
+
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
 // Outcome is the result of a handler's work on a message.
@@ -57,11 +60,14 @@ func (d *Delivery) Outcome() (Outcome, error) {
 // result also follows Delivery.LimitRetries and ForceOutcome. The function is for wrappers that count or time calls.
 func OutcomesOf(ctx context.Context, err error, n int) []Outcome {
 	decided := make([]outcome, n)
-	outcomesOf(err, context.Cause(ctx), decided)
+	var in handlerInput
 	if deliveries, _ := ctx.Value(deliveriesKey{}).([]*Delivery); len(deliveries) == n {
-		for i, d := range deliveries {
-			decided[i].applyRetryLimit(d)
-		}
+		in.deliveries = deliveries
+		in.batch, _ = ctx.Value(batchKey{}).([]*Delivery)
+	}
+	outcomesOf(err, context.Cause(ctx), in, decided)
+	for i, d := range in.deliveries {
+		decided[i].applyRetryLimit(d)
 	}
 	kinds := make([]Outcome, n)
 	for i := range decided {
@@ -117,7 +123,10 @@ func (o *outcome) applyRetryLimit(d *Delivery) {
 
 // outcomeOf returns the outcome for a handler that returned err. cause is why its context was cancelled, or nil. It
 // recovers from panics in the methods of the user's error.
-func outcomeOf(err, cause error) (o outcome) {
+func outcomeOf(err, cause error) outcome { return decide(err, cause, false) }
+
+// decide is outcomeOf. With mustFail, it ignores the outcomes that err chooses.
+func decide(err, cause error, mustFail bool) (o outcome) {
 	if err == nil {
 		return outcome{kind: OutcomeAcked}
 	}
@@ -139,17 +148,17 @@ func outcomeOf(err, cause error) (o outcome) {
 	switch {
 	case errors.As(err, &panicked):
 		return outcome{kind: OutcomeFailed, reason: panicked.Error(), err: err, traced: panicked.traced}
-	case errors.Is(err, ErrSuspended):
+	case !mustFail && errors.Is(err, ErrSuspended):
 		return outcome{kind: OutcomeSuspended, err: err}
-	case errors.Is(err, ErrDuplicate):
+	case !mustFail && isDuplicate(err):
 		return outcome{kind: OutcomeDuplicate, err: err}
-	case errors.As(err, &postpone):
+	case !mustFail && errors.As(err, &postpone):
 		o = outcome{kind: OutcomePostponed, delay: max(time.Duration(postpone), 0), err: err}
 		if _, bare := err.(ErrPostpone); !bare {
 			o.reason = strings.TrimSuffix(err.Error(), ": "+postpone.Error())
 		}
 		return o
-	case errors.As(err, &reject):
+	case !mustFail && errors.As(err, &reject):
 		return outcome{kind: OutcomeRejected, reason: err.Error(), err: err, traced: traced}
 	case errors.Is(err, ErrCrashed):
 		return outcome{kind: OutcomeReturned, err: err, crashed: true}
@@ -161,35 +170,42 @@ func outcomeOf(err, cause error) (o outcome) {
 	return outcome{kind: OutcomeFailed, delay: delay, reason: err.Error(), err: err, traced: traced}
 }
 
-// outcomesOf sets the outcome for each message of a batch. A *BatchError gives each message its own error.
-func outcomesOf(err, cause error, outcomes []outcome) {
-	if each, ok := err.(*BatchError); ok && each == nil { // an error that wraps it may report a failure of its own
-		err = nil
-	}
-	n := len(outcomes)
-	each := batchErrors(err)
-	if each != nil && len(each.Errs) != n {
-		wrong := fmt.Errorf("leasemq: a BatchError of %d errors for %d messages", len(each.Errs), n)
-		each, err, cause = nil, wrong, nil
-	}
-	for i := range outcomes {
-		if each != nil {
-			err = each.Errs[i]
+// appendBranches appends the errors that err joins, at any depth, or err itself if it joins none. Each keeps the
+// wrappers below its last join.
+func appendBranches(list []error, err error) []error {
+	for inner := err; inner != nil; inner = errors.Unwrap(inner) {
+		var joined []error
+		switch e := inner.(type) {
+		case interface{ Unwrap() []error }:
+			joined = e.Unwrap()
+		case interface{ WrappedErrors() []error }: // hashicorp/go-multierror
+			joined = e.WrappedErrors()
+		case interface{ Errors() []error }: // the aggregates of Kubernetes
+			joined = e.Errors()
 		}
-		outcomes[i] = outcomeOf(err, cause)
-		outcomes[i].reason = shortened(outcomes[i].reason)
+		before := len(list)
+		for _, branch := range joined {
+			if branch != nil {
+				list = appendBranches(list, branch)
+			}
+		}
+		if len(list) > before {
+			return list
+		}
 	}
+	return append(list, err)
 }
 
-func batchErrors(err error) (each *BatchError) {
-	if err == nil {
-		return nil
-	}
-	defer func() {
-		if recover() != nil {
-			each = nil // outcomeOf will hit the same panic and report it
-		}
-	}()
-	each, _ = errors.AsType[*BatchError](err)
-	return each
+// isDuplicate reports whether err is ErrDuplicate in each of its branches.
+func isDuplicate(err error) bool {
+	return errors.Is(err, ErrDuplicate) &&
+		!slices.ContainsFunc(appendBranches(nil, err), func(branch error) bool { return !errors.Is(branch, ErrDuplicate) })
 }
+
+// isOrdinary reports whether a branch of an error chooses no outcome.
+func isOrdinary(branch error) bool {
+	return !errors.Is(branch, ErrDuplicate) && !errors.Is(branch, ErrSuspended) &&
+		!errors.As(branch, new(ErrPostpone)) && !errors.As(branch, new(ErrReject))
+}
+
+func init() { clienthook.IsDuplicate = isDuplicate }

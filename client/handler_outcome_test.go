@@ -129,8 +129,8 @@ func TestOutcomesOf(t *testing.T) {
 	}{
 		"done":             {t.Context(), nil, []Outcome{OutcomeAcked, OutcomeAcked}},
 		"an error for all": {t.Context(), failed, []Outcome{OutcomeFailed, OutcomeFailed}},
-		"one for each":     {t.Context(), &BatchError{[]error{nil, ErrPostpone(1)}}, []Outcome{OutcomeAcked, OutcomePostponed}},
-		"too few":          {t.Context(), &BatchError{[]error{nil}}, []Outcome{OutcomeFailed, OutcomeFailed}},
+		"one for each":     {t.Context(), &BatchError{Errs: []error{nil, ErrPostpone(1)}}, []Outcome{OutcomeAcked, OutcomePostponed}},
+		"too few":          {t.Context(), &BatchError{Errs: []error{nil}}, []Outcome{OutcomeFailed, OutcomeFailed}},
 		"rejected":         {t.Context(), ErrReject("bad"), []Outcome{OutcomeRejected}},
 		"at a shutdown":    {shutdown, failed, []Outcome{OutcomeReturned}},
 	} {

@@ -204,7 +204,7 @@ func TestResultsOfEverySize(t *testing.T) {
 			if sizes[i] < 0 {
 				continue
 			}
-			if err := d.SetResult([]byte(resultOf(i))); errors.Is(err, client.ErrTooLarge) != (sizes[i] > client.MaxResultBytes) {
+			if err := d.SetResult([]byte(resultOf(i))); err != nil {
 				t.Fatalf("%d bytes: %v", sizes[i], err)
 			}
 		}

@@ -503,7 +503,7 @@ func (l *link) close() {
 	<-l.stopped
 	l.logins.Wait()
 	l.resolver.running.Wait()
-	if dropped := l.asyncSends.takeDropped(); dropped.count > 0 {
+	if dropped := l.asyncSends.droppedSoFar(); dropped.count > 0 && !l.asyncSends.logged.Swap(true) {
 		l.log.Error("the client is closed, and has dropped messages of SendAsync without a confirmation",
 			"messages", dropped.count, "possibly_stored", dropped.unknown, "error", dropped.first)
 	}

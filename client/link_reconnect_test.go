@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -278,7 +279,7 @@ func TestCloseWithCallsInFlight(t *testing.T) {
 		async := make(chan error, 1)
 		ok(t, producer.SendAsync(t.Context(), &Message{Topic: "t"}, func(_ SendResult, err error) { async <- err }))
 		synctest.Wait()
-		ok(t, c.Close())
+		clienthook.Abort(c)
 		wantErr(t, pop(), ErrConnectionLost, ErrClosed)
 		wantErr(t, sent(), ErrOutcomeUnknown, ErrClosed)
 		err := queued()
@@ -292,7 +293,7 @@ func TestCloseWithCallsInFlight(t *testing.T) {
 		wantErr(t, producer.SendAsync(t.Context(), &Message{Topic: "t"}, nil), ErrClosed)
 		_, err = c.Register(t.Context(), "g", RegisterOptions{})
 		wantErr(t, err, ErrClosed)
-		ok(t, producer.Flush(t.Context()))
+		wantErr(t, producer.Flush(t.Context()), ErrClosed)
 		ok(t, c.Close())
 	})
 }

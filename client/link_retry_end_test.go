@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -39,7 +40,9 @@ func TestRetriesEnd(t *testing.T) {
 			if got := o.all(); len(got) != 0 {
 				t.Errorf("callbacks %v", got)
 			}
-			ok(t, producer.Flush(t.Context()))
+			if producer.Flush(t.Context()) == nil {
+				t.Error("Flush has succeeded")
+			}
 			if took := time.Since(lost); took < x.unsent || took > x.unsent+minExpireInterval {
 				t.Errorf("RetryFor %v: what was never sent waited for %v", x.option, took)
 			}
@@ -75,7 +78,7 @@ func TestManyRetriesEnd(t *testing.T) {
 		}
 		b.set(func() { b.refuse = errors.New("down") })
 		p.close()
-		ok(t, producer.Flush(t.Context()))
+		wantErr(t, producer.Flush(t.Context()), ErrOutcomeUnknown)
 		if got := o.all(); !slices.Equal(got, want) {
 			t.Errorf("callbacks %v", got)
 		}
@@ -256,14 +259,14 @@ func TestCloseDuringRetries(t *testing.T) {
 		never := sending(producer, t.Context(), &Message{Topic: "t"})
 		flush := going(func() error { return producer.Flush(t.Context()) })
 		time.Sleep(time.Minute)
-		ok(t, c.Close())
+		clienthook.Abort(c)
 		_, err := lost()
 		wantErr(t, err, ErrOutcomeUnknown, ErrConnectionLost, ErrClosed)
 		wantErr(t, <-async, ErrOutcomeUnknown, ErrClosed)
 		_, err = never()
 		wantErr(t, err, ErrClosed)
 		notErr(t, err, ErrOutcomeUnknown)
-		ok(t, flush())
+		wantErr(t, flush(), ErrClosed)
 		nothingLeft(t, producer)
 		time.Sleep(time.Hour) // no timer is left that would find anything
 	})

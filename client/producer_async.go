@@ -40,7 +40,8 @@ type async struct {
 	delivering bool          // a goroutine is calling callbacks
 	spare      []callbacks   // empty slices for reuse
 	unanswered int           // batches that are gathering or in flight
-	unchecked  sendFailures  // see FlushAndCheck
+	unchecked  sendFailures  // since the last Flush
+	unheard    sendFailures  // those among them that had no callback; asyncSends.dropped includes them
 }
 
 type callbacks []func(SendResult, error)
@@ -302,7 +303,7 @@ func (p *Producer) callBack(b *asyncBatch) {
 		case done != nil:
 			done(r, r.Err)
 		case r.Err != nil:
-			p.ReportUnsent(b.lane.key.topic, r.Err)
+			p.logUnsent(b.lane.key.topic, r.Err)
 		}
 	}
 	p.link.free(c)
@@ -310,15 +311,28 @@ func (p *Producer) callBack(b *asyncBatch) {
 	b.call, b.callbacks = nil, b.callbacks[:0]
 }
 
-// ReportUnsent logs a failed send, as SendAsync does when its callback is nil. It is for wrappers that always pass
+// ReportUnsent reports a failed send as if its callback were nil. It is for wrappers that always pass
 // their own callback. It does not block.
 func (p *Producer) ReportUnsent(topic string, err error) {
+	p.logUnsent(topic, err)
+	p.async.mu.Lock()
+	defer p.async.mu.Unlock()
+	if !p.link.asyncSends.closing.Load() { // otherwise noteFailures has counted it
+		p.noteUnheard(err)
+	}
+}
+
+func (p *Producer) logUnsent(topic string, err error) {
 	p.reports.put(event{eventKind: eventKind{slog.LevelWarn, "a send without a callback failed", err.Error()},
 		topic: topic})
 }
 
 // Flush sends the queued messages, and waits until all earlier calls of SendAsync have their results and their
-// callbacks have returned. Do not call it from a callback. It returns nil even if messages have failed; see FlushAndCheck.
+// callbacks have returned. Do not call it from a callback.
+//
+// Flush fails if any message of SendAsync has failed since the previous Flush, with or without a callback. The error states
+// their number, and wraps the first failure. Each failure is reported once, so goroutines that need their own results
+// should use separate producers.
 func (p *Producer) Flush(ctx context.Context) error {
 	a := &p.async
 	a.mu.Lock()
@@ -329,7 +343,7 @@ func (p *Producer) Flush(ctx context.Context) error {
 	a.mu.Unlock()
 	select {
 	case <-f.done:
-		return nil
+		return p.takeFailures()
 	case <-ctx.Done():
 	}
 	a.mu.Lock()

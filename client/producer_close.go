@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -41,24 +42,31 @@ func (p *Producer) noteFailures(b *asyncBatch) {
 			r.set(&b.call.send, i)
 		}
 		p.async.unchecked.add(r.Err)
-		if sends := &p.link.asyncSends; done == nil || sends.closing.Load() {
+		switch sends := &p.link.asyncSends; {
+		case sends.closing.Load():
 			sends.addDropped(r.Err)
+		case done == nil:
+			p.noteUnheard(r.Err)
 		}
 	}
 }
 
-// FlushAndCheck is like Flush, but also returns an error if any message of SendAsync has failed since the previous call
-// of FlushAndCheck, with or without a callback. The error states their number, and wraps the first failure. Each failure
-// is reported once, so goroutines that need their own results should use separate producers.
-func (p *Producer) FlushAndCheck(ctx context.Context) error {
-	if err := p.Flush(ctx); err != nil {
-		return err
-	}
+// noteUnheard counts a failure that only Flush or Close can report. The caller holds async.mu.
+func (p *Producer) noteUnheard(err error) {
+	p.async.unheard.add(err)
+	p.link.asyncSends.addDropped(err)
+}
+
+// takeFailures returns the error of Flush. Close does not report these failures again.
+func (p *Producer) takeFailures() error {
 	a := &p.async
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	failed := a.unchecked
-	a.unchecked = sendFailures{}
+	if a.unheard.count > 0 {
+		p.link.asyncSends.forget(a.unheard)
+	}
+	a.unchecked, a.unheard = sendFailures{}, sendFailures{}
 	if failed.count == 0 {
 		return nil
 	}
@@ -69,6 +77,7 @@ func (p *Producer) FlushAndCheck(ctx context.Context) error {
 // messages, because producers are never closed. Its mutex is locked after async.mu.
 type asyncSends struct {
 	closing atomic.Bool // SendAsync accepts no more messages
+	logged  atomic.Bool // the dropped messages were logged
 
 	mu      sync.Mutex
 	busy    map[*Producer]struct{}
@@ -102,8 +111,9 @@ func (s *asyncSends) addDropped(err error) {
 }
 
 // finish sends all queued messages, and returns a channel that is closed when they are answered, or nil if there are
-// none. The channel does not wait for callbacks, because one of them may be the caller.
-func (s *asyncSends) finish() (answered <-chan struct{}) {
+// none. The channel does not wait for callbacks, because one of them may be the caller. giveUpAt is the end of the longest
+// RetryFor, which also limits the wait for a broker that is connected but does not answer.
+func (s *asyncSends) finish() (answered <-chan struct{}, giveUpAt time.Time) {
 	s.closing.Store(true)
 	s.mu.Lock()
 	busy := slices.Collect(maps.Keys(s.busy))
@@ -112,19 +122,61 @@ func (s *asyncSends) finish() (answered <-chan struct{}) {
 	}
 	answered = s.idle
 	s.mu.Unlock()
+	var longest time.Duration
 	for _, p := range busy {
+		longest = max(longest, p.maxOffline)
 		p.async.mu.Lock()
 		p.launchAll()
 		p.async.mu.Unlock()
 	}
-	return answered
+	return answered, time.Now().Add(longest)
 }
 
-// takeDropped returns the failures that Close must log, and forgets them.
-func (s *asyncSends) takeDropped() sendFailures {
+// forget removes failures that a Flush has reported.
+func (s *asyncSends) forget(reported sendFailures) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	dropped := s.dropped
-	s.dropped = sendFailures{}
-	return dropped
+	s.dropped.count -= reported.count
+	s.dropped.unknown -= reported.unknown
+	if s.dropped.count == 0 {
+		s.dropped.first = nil
+	}
+}
+
+// droppedSoFar returns the failures that Close must report.
+func (s *asyncSends) droppedSoFar() sendFailures {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.dropped
+}
+
+// awaitSends waits for the result of asyncSends.finish. It logs the wait once quiet has ended.
+func (l *link) awaitSends(quiet context.Context, answered <-chan struct{}, giveUpAt time.Time) {
+	if answered == nil {
+		return
+	}
+	select {
+	case <-answered:
+		return
+	case <-quiet.Done():
+	}
+	left := time.Until(giveUpAt)
+	if left <= 0 {
+		return
+	}
+	l.log.Warn("Close waits for the broker to confirm messages of SendAsync", "at_most", left.Round(time.Second))
+	select {
+	case <-answered:
+	case <-time.After(left):
+	}
+}
+
+// droppedError returns the error of Client.Close.
+func (s *asyncSends) droppedError() error {
+	dropped := s.droppedSoFar()
+	if dropped.count == 0 {
+		return nil
+	}
+	return fmt.Errorf("leasemq: closed without a confirmation for %d of the messages of SendAsync, of which %d may be stored; "+
+		"the first failed with: %w", dropped.count, dropped.unknown, dropped.first)
 }

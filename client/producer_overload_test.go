@@ -52,7 +52,7 @@ func TestFailFastRefusesOnlySendsThatHaveTooLittleTime(t *testing.T) {
 				wantSent(func() error { return sendWithin(c.Producer(ProducerOptions{}), time.Second) })
 				wantSent(func() error { _, err := producer.Send(t.Context(), &Message{Topic: "t"}); return err })
 				wantSent(func() error {
-					return errors.Join(producer.SendAsync(ctx, &Message{Topic: "t"}, nil), producer.FlushAndCheck(ctx))
+					return errors.Join(producer.SendAsync(ctx, &Message{Topic: "t"}, nil), producer.Flush(ctx))
 				})
 				p.stored(abandoned, 0)
 				p.quiet()

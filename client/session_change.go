@@ -376,14 +376,17 @@ func outcomeOpen(err error) bool {
 }
 
 // Extend makes the lease of d last for at least the given time from now. It never shortens a lease; ChangeInvisible
-// can. As an exception, a time of 0 releases the message.
+// can. A time that is not positive fails with ErrInvalid, and leaves the lease as it is.
 //
 // By default, a group allows three renewals per attempt. A fourth fails with [ErrRenewLimit], and the lease keeps its
 // deadline. "leasemq group update GROUP --max-renewals -1" removes that limit, which is GroupOptions.MaxRenewals in Go.
 // A renewal beyond the group's --max-total fails in the same way. [Delivery.RenewalsLeft] and [Delivery.Budget] report
 // what remains.
 func (s *Session) Extend(ctx context.Context, d *Delivery, invisible time.Duration) error {
-	return s.changeOne(ctx, Change{Delivery: d, Cause: CauseRenew, Invisible: invisible, extends: invisible > 0})
+	if invisible <= 0 {
+		return invalid(protocol.OpChangeInvisible, "cannot extend a lease by %v: pass a positive time, or call Release", invisible)
+	}
+	return s.changeOne(ctx, Change{Delivery: d, Cause: CauseRenew, Invisible: invisible, extends: true})
 }
 
 // leftMs returns the remaining time of the lease, in whole milliseconds. The caller holds session.mu.

@@ -295,7 +295,6 @@ func TestExtendDoesNotShorten(t *testing.T) {
 				_, err := s.ChangeInvisible(t.Context(), []Change{{Delivery: d, Cause: CauseRenew, Invisible: 10 * time.Second}})
 				return err
 			}, 10_000},
-			{func() error { return s.Extend(t.Context(), d, 0) }, 0},
 		} {
 			wait := going(x.extend)
 			var m protocol.ChangeInvisibleRequest
@@ -306,6 +305,7 @@ func TestExtendDoesNotShorten(t *testing.T) {
 			p.settled(r, protocol.SettleResult{RemainingMs: m.Entries[0].InvisibleMs})
 			ok(t, wait())
 		}
+		wantErr(t, s.Extend(t.Context(), d, 0), ErrInvalid)
 	})
 }
 

@@ -150,11 +150,16 @@ func (s *Shards) indexOfKey(key string) (index int) {
 // Close calls Client.Close for all shards at the same time.
 func (s *Shards) Close() error {
 	var closing sync.WaitGroup
-	for _, c := range s.clients {
+	errs := make([]error, len(s.clients))
+	for i, c := range s.clients {
 		if c != nil {
-			closing.Go(func() { c.Close() })
+			closing.Go(func() {
+				if err := c.Close(); err != nil {
+					errs[i] = fmt.Errorf("shard %s: %w", s.names[i], err)
+				}
+			})
 		}
 	}
 	closing.Wait()
-	return nil
+	return errors.Join(errs...)
 }

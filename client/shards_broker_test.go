@@ -207,7 +207,7 @@ func TestARestartOfAShardKeepsTheOrderAndHoldsUpNoOther(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 		}
 		restart.Wait()
-		mustSucceed(s.T, p.FlushAndCheck(s.Context()))
+		mustSucceed(s.T, p.Flush(s.Context()))
 		if len(delayed) != 1 || delayed["b"] == 0 {
 			s.Errorf("the delayed messages by shard: %v", delayed)
 		}

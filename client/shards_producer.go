@@ -148,11 +148,6 @@ func (p *ShardedProducer) SendAsync(ctx context.Context, m *Message, done func(S
 // Flush calls Producer.Flush for each shard, and joins the errors.
 func (p *ShardedProducer) Flush(ctx context.Context) error { return p.onEach(ctx, (*Producer).Flush) }
 
-// FlushAndCheck calls Producer.FlushAndCheck for each shard, and joins the errors.
-func (p *ShardedProducer) FlushAndCheck(ctx context.Context) error {
-	return p.onEach(ctx, (*Producer).FlushAndCheck)
-}
-
 func (p *ShardedProducer) onEach(ctx context.Context, call func(*Producer, context.Context) error) error {
 	errs := make([]error, len(p.producers))
 	var calling sync.WaitGroup

@@ -30,9 +30,14 @@ func BatchWait(d time.Duration) WorkOption { return func(o *ConsumerOptions) { o
 // hours, and a job is dead after 25 failures.
 //
 // Work is Consumer.Run with the options Create, Profile and Will, and returns the same errors. If the shutdown has to
-// wait for handlers, Work logs that; see ConsumerOptions.FinishWithin.
+// wait for handlers, Work logs that; see ConsumerOptions.FinishWithin. It refuses BatchSize and BatchWait with ErrInvalid.
 func (c *Client) Work(ctx context.Context, group, topic string, h Handler, opts ...WorkOption) error {
-	return c.worker(group, topic, opts).Run(ctx, h)
+	o := workOptions(opts)
+	if o.Batch > 1 || o.BatchWait > 0 {
+		return invalid(protocol.OpPop, "Work passes one job to each call: use WorkBatch for BatchSize and BatchWait, "+
+			"or Handlers to run jobs concurrently")
+	}
+	return c.worker(group, topic, o).Run(ctx, h)
 }
 
 // WorkBatch is like Work, but passes up to BatchSize jobs to each call of h. It waits for a batch to fill only with the
@@ -40,15 +45,19 @@ func (c *Client) Work(ctx context.Context, group, topic string, h Handler, opts 
 //
 // An error of h fails every job of the batch. To fail only some of them, return a *BatchError.
 func (c *Client) WorkBatch(ctx context.Context, group, topic string, h BatchHandler, opts ...WorkOption) error {
-	return c.worker(group, topic, opts).RunBatch(ctx, h)
+	return c.worker(group, topic, workOptions(opts)).RunBatch(ctx, h)
 }
 
-// worker returns the consumer for Work and WorkBatch.
-func (c *Client) worker(group, topic string, opts []WorkOption) *Consumer {
+func workOptions(opts []WorkOption) ConsumerOptions {
 	o := ConsumerOptions{Create: true, Profile: protocol.WorkerProfile, Will: true}
 	for _, change := range opts {
 		change(&o)
 	}
+	return o
+}
+
+// worker returns the consumer for Work and WorkBatch.
+func (c *Client) worker(group, topic string, o ConsumerOptions) *Consumer {
 	consumer := c.Consumer(group, topic, o)
 	consumer.logsShutdown = true
 	return consumer

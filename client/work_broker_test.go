@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"strings"
@@ -52,6 +53,21 @@ func TestWorkBatchHasTheOptionsAndTheGroupRulesOfWork(t *testing.T) {
 		}
 		if rules, err := c.GroupRules(t.Context(), "new"); err != nil || rules.MaxFailures != 25 {
 			t.Errorf("the group has the rules %+v: %v", rules, err)
+		}
+	})
+}
+
+func TestWorkRefusesTheOptionsOfBatches(t *testing.T) {
+	inHouse(t, func(t *testing.T, h *house) {
+		c, _ := h.process()
+		defer c.Close()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		for _, option := range []client.WorkOption{client.BatchSize(10), client.BatchWait(time.Second)} {
+			err := c.Work(ctx, "g", "jobs", func(context.Context, *client.Delivery) error { return nil }, option)
+			if !errors.Is(err, client.ErrInvalid) || !strings.Contains(err.Error(), "WorkBatch") {
+				t.Errorf("got %v", err)
+			}
 		}
 	})
 }

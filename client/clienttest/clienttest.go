@@ -6,7 +6,8 @@
 //	}
 //
 // The message passes through the real encoding, and the outcome follows the rules of a [client.Consumer]. The handler runs
-// on the test's goroutine. Its lease never ends, and no group rules apply. A [Job] runs several attempts at one message.
+// on the test's goroutine. Its lease never ends, and no group rules apply. A [Job] runs several attempts at one message,
+// and [RunBatch] tests a [client.BatchHandler].
 //
 // The package tasktest does the same for tasks. Use it for steps that need children or signals.
 package clienttest
@@ -28,7 +29,7 @@ import (
 var (
 	encode  = clienthook.Encode.(func(*client.Message) ([]byte, error))
 	deliver = clienthook.Deliver.(func([]byte, string, []client.Attempt, any) *client.Delivery)
-	run     = clienthook.Run.(func(context.Context, client.Handler, *client.Delivery) clienthook.Report)
+	run     = clienthook.Run.(func(context.Context, client.BatchHandler, []*client.Delivery) []clienthook.Report)
 )
 
 // serial numbers the messages and the leases of all tests.
@@ -40,7 +41,7 @@ const maxHistory = 16
 // Report describes one attempt at a job.
 type Report struct {
 	Outcome client.Outcome
-	// Err is what the handler returned. If Panicked is set, it describes the panic.
+	// Err is what the handler returned for this job. If Panicked is set, it describes the panic.
 	Err      error
 	Panicked bool
 	// Reason and Traceback are what a broker would store for a failure or a rejection; see client.TracedError.
@@ -70,7 +71,39 @@ func Run(t testing.TB, h client.Handler, m *client.Message) Report {
 	return r
 }
 
-// NewDelivery returns the first delivery of m, for a test that calls a function such as a [client.BatchHandler] itself.
+// RunBatch is like Run, but passes all messages to one call of h. It returns a report for each message, in their order.
+func RunBatch(t testing.TB, h client.BatchHandler, messages ...*client.Message) []Report {
+	t.Helper()
+	if len(messages) == 0 {
+		t.Fatal("clienttest.RunBatch needs a message, because a batch is never empty")
+	}
+	batch := make([]*client.Delivery, len(messages))
+	for i, m := range messages {
+		batch[i] = NewDelivery(t, m)
+	}
+	var reports []Report
+	for _, x := range run(t.Context(), h, batch) {
+		reports = append(reports, newReport(x))
+	}
+	if r := reports[0]; r.Panicked {
+		t.Logf("%v\n%s", r.Err, r.Traceback)
+	}
+	return reports
+}
+
+func newReport(x clienthook.Report) Report {
+	r := Report{
+		Outcome: client.Outcome(x.Outcome), Err: x.Err, Panicked: x.Panicked, Delay: x.Delay,
+		Result: x.Result, HasResult: x.HasResult, ResultLost: x.ResultLost,
+		Output: x.Output, Checkpoint: x.Checkpoint, Progress: x.Progress,
+	}
+	if r.Outcome == client.OutcomeFailed || r.Outcome == client.OutcomeRejected {
+		r.Reason, r.Traceback = x.Reason, x.Traceback
+	}
+	return r
+}
+
+// NewDelivery returns the first delivery of m, for a test that calls a function itself.
 // The test may change the exported fields before that call. NewDelivery stops the test if a broker would refuse m.
 func NewDelivery(t testing.TB, m *client.Message) *client.Delivery {
 	t.Helper()
@@ -151,12 +184,9 @@ func (j *Job) Run(ctx context.Context, h client.Handler) Report {
 		steps.Clock.AdvanceTo(steps.Waiting().Deadline)
 	}
 	steps.BeginAttempt()
-	x := run(ctx, h, j.delivery(steps))
-	r := Report{
-		Outcome: client.Outcome(x.Outcome), Err: x.Err, Panicked: x.Panicked, Delay: x.Delay,
-		Result: x.Result, HasResult: x.HasResult, ResultLost: x.ResultLost,
-		Output: x.Output, Checkpoint: x.Checkpoint, Progress: x.Progress,
-	}
+	single := func(ctx context.Context, batch []*client.Delivery) error { return h(ctx, batch[0]) }
+	x := run(ctx, single, []*client.Delivery{j.delivery(steps)})[0]
+	r := newReport(x)
 	if r.Outcome != client.OutcomeSuspended {
 		j.Attempts++
 	}
@@ -173,7 +203,6 @@ func (j *Job) Run(ctx context.Context, h client.Handler) Report {
 	default:
 		return r
 	}
-	r.Reason, r.Traceback = x.Reason, x.Traceback
 	attempt := client.Attempt{End: end, Number: j.Attempts, Ran: time.Since(began), EndedAt: time.Now(), Error: r.Reason}
 	j.history = append([]client.Attempt{attempt}, j.history[:min(len(j.history), maxHistory-1)]...)
 	return r

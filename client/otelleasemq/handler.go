@@ -1,10 +1,12 @@
 package otelleasemq
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"runtime/debug"
+	"slices"
 	"time"
 
 	"go.opentelemetry.io/otel/attribute"
@@ -54,7 +56,7 @@ type processing struct {
 	began     time.Time
 	common    *placeAttributes
 	messages  int
-	batch     bool
+	batch     []*client.Delivery // in its original order; nil for a single message
 }
 
 func (t *telemetry) beginOne(ctx context.Context, d *client.Delivery) (context.Context, *processing) {
@@ -97,7 +99,7 @@ func (t *telemetry) beginBatch(ctx context.Context, batch []*client.Delivery) (c
 			}})
 		}
 	}
-	p := &processing{telemetry: t, messages: len(batch), batch: true}
+	p := &processing{telemetry: t, messages: len(batch), batch: slices.Clone(batch)}
 	p.begin(ctx, batch[0], links, withTask(commonTag(batch, (*client.Delivery).Tag), semconv.MessagingBatchMessageCount(len(batch)))...)
 	return p.ctx, p
 }
@@ -164,8 +166,12 @@ func (p *processing) returned(err error) {
 		return
 	}
 	var each *client.BatchError
-	if errors.As(err, &each) && each != nil && len(each.Errs) == p.messages {
-		err = each.Errs[first]
+	if errors.As(err, &each) && each != nil {
+		if len(each.Errs) == p.messages {
+			err = cmp.Or(each.Errs[first], err)
+		} else if p.batch != nil {
+			err = cmp.Or(each.Of(p.batch[first]), err)
+		}
 	}
 	why := err
 	if outcomes[first] == client.OutcomeReturned {
@@ -179,7 +185,7 @@ func (p *processing) returned(err error) {
 
 // setOutcome adds the outcome to the span, unless the span is that of a batch.
 func (p *processing) setOutcome(o client.Outcome) {
-	if !p.batch {
+	if p.batch == nil {
 		p.span.SetAttributes(outcomeKey.String(o.String()))
 	}
 }

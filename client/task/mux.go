@@ -11,6 +11,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/internal/taskinfo"
 	"github.com/leasemq/leasemq/client/internal/taskjson"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/work/declare"
 )
 
@@ -71,7 +72,7 @@ func HandleWithResult[A, R any](mux *Mux, t *Task[A, R], f func(context.Context,
 		w.callWithTimeout(ctx, d, t.timeout, func(ctx context.Context) {
 			result, err = f(context.WithValue(ctx, deliveryKey{}, d), args)
 		})
-		if hasResult && (err == nil || errors.Is(err, client.ErrDuplicate)) {
+		if hasResult && (err == nil || clienthook.IsDuplicate(err)) {
 			w.storeResult(d, new(result))
 		}
 		return err

@@ -51,6 +51,7 @@ var outcomeCases = []outcomeCase{
 	{name: "result", run: always(map[string]int{"n": 7}, nil), attempts: 1, end: "result map[n:7]"},
 	{name: "nil result", run: always(nil, nil), attempts: 1, end: "result <nil>"},
 	{name: "duplicate", run: always("ok", client.ErrDuplicate), attempts: 1, end: "result ok"},
+	{name: "duplicate beside an error", run: afterErrors(errors.Join(client.ErrDuplicate, errBusy)), attempts: 2, failures: 1, end: "result ok"},
 	{name: "delayed", options: []task.Option{task.Delay(time.Minute)}, run: afterErrors(), attempts: 1, end: "result ok"},
 	{name: "two failures", run: afterErrors(errBusy, errBusy), attempts: 3, failures: 2, end: "result ok"},
 	{name: "success at the last retry", options: retries(1), run: afterErrors(errBusy), attempts: 2, failures: 1, end: "result ok"},

@@ -46,6 +46,9 @@ func (mux *Mux) Run(ctx context.Context, c *client.Client, o client.ConsumerOpti
 	if len(mux.routes) == 0 {
 		return errors.New("task: the Mux has no tasks")
 	}
+	if o.Batch > 1 || o.BatchWait > 0 {
+		return fmt.Errorf("%w: a task runs one job per call, so BatchSize and BatchWait do not apply", client.ErrInvalid)
+	}
 	o.Create, o.Priorities, o.Profile, o.Logger = true, true, cmp.Or(o.Profile, protocol.WorkerProfile), cmp.Or(o.Logger, c.Logger())
 	retries := taskinfo.RetriesByTopic(mux)
 	ctx, stop := context.WithCancel(ctx)

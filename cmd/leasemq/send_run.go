@@ -385,7 +385,13 @@ func (s *sending) flush(reading context.Context, patience time.Duration) error {
 	waiting, giveUp := context.WithCancel(context.WithoutCancel(reading))
 	defer giveUp()
 	flushed := make(chan error, 1)
-	go func() { flushed <- s.target.producer.Flush(waiting) }()
+	go func() {
+		err := s.target.producer.Flush(waiting)
+		if !errors.Is(err, context.Canceled) {
+			err = nil // the callbacks have counted the failures
+		}
+		flushed <- err
+	}()
 	select {
 	case err := <-flushed:
 		return err

@@ -212,7 +212,7 @@ func TestSendAsync(t *testing.T) {
 				return err
 			}
 		}
-		return p.FlushAndCheck(ctx) // waits for all results, and fails if a send has failed
+		return p.Flush(ctx) // waits for all results, and fails if a send has failed
 	}
 	must(t, example())
 	wantBacklog(ctx, t, c, "clicks", 100, 0)
@@ -300,12 +300,12 @@ func TestOneJobOfABatchFails(t *testing.T) {
 	}
 
 	err := c.WorkBatch(ctx, "importer", "rows", func(ctx context.Context, batch []*client.Delivery) error {
-		errs := make([]error, len(batch)) // nil acks a job
+		var errs client.BatchError // a job without an error is acked
 		var rows []Row
-		for i, d := range batch {
+		for _, d := range batch {
 			row, err := parseRow(d)
 			if err != nil {
-				errs[i] = client.ErrReject(err.Error()) // only this job is dead
+				errs.Add(d, client.ErrReject(err.Error())) // only this job is dead
 				continue
 			}
 			rows = append(rows, row)
@@ -313,7 +313,7 @@ func TestOneJobOfABatchFails(t *testing.T) {
 		if err := insert(ctx, rows); err != nil {
 			return err // all jobs of the batch are retried
 		}
-		return &client.BatchError{Errs: errs}
+		return &errs
 	}, client.BatchSize(100), client.BatchWait(50*time.Millisecond))
 
 	must(t, err)

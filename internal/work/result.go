@@ -24,25 +24,17 @@ func (r *runner) attachResult(l *lease, line *report) {
 		if data, err := base64.StdEncoding.AppendDecode(nil, line.ResultBase64); err != nil {
 			r.discardResult(l, "result_base64 is not valid: "+err.Error())
 		} else {
-			r.setResult(l, data)
+			_ = l.SetResult(data)
 		}
 	case line.Result != nil:
-		r.setResult(l, line.Result)
-	}
-}
-
-func (r *runner) setResult(l *lease, data []byte) {
-	if err := l.SetResult(data); err != nil {
-		r.Logger.Warn(discardedText, "message", l.ID, "error", err)
+		_ = l.SetResult(line.Result)
 	}
 }
 
 func (r *runner) discardResult(l *lease, reason string) {
 	l.DiscardResult(reason)
-	r.Logger.Warn(discardedText, "message", l.ID, "error", reason)
+	r.Logger.Warn("a job is done, but its result is discarded", "message", l.ID, "error", reason)
 }
-
-const discardedText = "a job is done, but its result is discarded"
 
 // emit appends the data of an output line to the job's output.
 func (r *runner) emit(l *lease, line *report) {
@@ -96,6 +88,6 @@ func (r *runner) attachStdout(l *lease, stdout *capture) {
 	case stdout.tooLong:
 		r.discardResult(l, longResultText)
 	default:
-		r.setResult(l, stdout.data)
+		_ = l.SetResult(stdout.data)
 	}
 }

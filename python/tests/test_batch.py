@@ -162,7 +162,7 @@ def test_the_example_of_the_manual():
 
     names = {"leasemq": leasemq, "app": leasemq.App(), "model": Model(), "store": store}
     exec(next(block for block in code_blocks("docs/reference/python.md", "python") if "batch_handler" in block), names)
-    done, rejected = names["embed"]([leasemq.Job(b"text"), leasemq.Job(b"")])
+    done, rejected = names["embed"]([leasemq.Job(b"text"), leasemq.Job(b"")]).values()
     assert (done, type(rejected)) == (None, leasemq.Reject)
 
 
@@ -207,3 +207,51 @@ def test_a_job_that_was_released_before_gets_its_output_when_its_batch_ends():
         sent = app.send_batch("t", ["a", "b"])
         queue.drain()
         assert [[chunk.text for chunk in app.follow(job)] for job in sent] == [["attempt 2;"]] * 2
+
+
+def run_sorted(entries_of, result=False):
+    """Runs the jobs b, a and c through a handler that sorts them, and returns the error or the result of each."""
+    app = leasemq.App()
+
+    @app.batch_handler("t", group="g", size=3, result=result, max_failures=1)
+    def handle(jobs):
+        jobs.sort(key=lambda job: job.text())
+        return entries_of(jobs)
+
+    with inline(app, raise_errors=False) as queue:
+        sent = app.send_batch("t", ["b", "a", "c"])
+        queue.drain()
+        return [app.status(job).error or (app.wait(job).text() if result else "done") for job in sent]
+
+
+@pytest.mark.parametrize(
+    ("entries_of", "result"),
+    [(lambda jobs: [job.text() for job in jobs], True), (lambda jobs: [KeyError("a"), None, None], False)],
+)
+def test_a_list_for_reordered_jobs_fails_them_if_its_entries_differ(entries_of, result):
+    assert ["reordered its jobs" in ending for ending in run_sorted(entries_of, result)] == [True] * 3
+
+
+def test_a_list_for_reordered_jobs_applies_if_the_moved_jobs_agree():
+    b, a, c = run_sorted(lambda jobs: ["not stored", leasemq.Duplicate(), leasemq.Reject("no c")])
+    assert (b, a, "no c" in c) == ("done", "done", True)
+
+
+def test_a_dict_gives_each_job_its_own_entry():
+    b, a, c = run_sorted(lambda jobs: {job: job.text() for job in jobs[:2]}, result=True)
+    assert (b, a, "lacks this job" in c) == ("b", "a", True)
+
+
+@both_kinds
+def test_an_outcome_follows_its_job_in_a_worker(project, sender, kind, wait):
+    project.group("--max-failures", "1")
+    project.write(f"""
+        @app.batch_handler("t", group="g", size=2, wait="1h")
+        @lambda function: lambda jobs: function(jobs)
+        {kind} handle(jobs):
+            jobs.reverse()
+            return {{job: KeyError() if job.text() == "bad" else None for job in jobs}}
+    """)
+    sender.send_batch("t", ["good", "bad"])
+    project.drain()
+    assert project.dead_bodies() == ["bad"]

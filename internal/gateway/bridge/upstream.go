@@ -111,6 +111,9 @@ func (u *Upstream) close() {
 	u.dialing.Acquire(context.Background(), 1) // a dial ends with its call
 	defer u.dialing.Release(1)
 	if c := u.conn.Load(); c != nil {
+		// The senders retry what is unanswered, so the gateway does not wait for a broker that is down.
+		abort := time.AfterFunc(time.Second, func() { clienthook.Abort(c.Client) })
+		defer abort.Stop()
 		c.Close()
 	}
 }

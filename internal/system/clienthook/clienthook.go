@@ -16,6 +16,10 @@ type RefuseOtherSignalKey struct{}
 // UsesOutbox reports that package outbox has made a row in this process. Package client reads it.
 var UsesOutbox atomic.Bool
 
+// IsDuplicate reports whether a handler that returns err acks its job as a duplicate. Unlike errors.Is, it is false if
+// another error is joined with client.ErrDuplicate.
+var IsDuplicate func(err error) bool
+
 // Abort closes a *client.Client without sending the messages that SendAsync has queued.
 var Abort func(client any)
 

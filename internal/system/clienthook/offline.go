@@ -9,7 +9,7 @@ var (
 	// Deliver is a func(payload []byte, group string, earlier []client.Attempt, steps any) *client.Delivery. steps is
 	// a *memsteps.Store.
 	Deliver any
-	// Run is a func(context.Context, client.Handler, *client.Delivery) Report, for a result of Deliver.
+	// Run is a func(context.Context, client.BatchHandler, []*client.Delivery) []Report, for results of Deliver.
 	Run any
 )
 

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -128,7 +129,7 @@ func (a *Attempt) Finish(err error) error {
 		_ = a.stopLocked(a.pausing)
 	}
 	a.mu.Unlock()
-	if err == nil || errors.Is(err, client.ErrDuplicate) {
+	if err == nil || clienthook.IsDuplicate(err) {
 		_ = a.handleFailures("", true) // an error stops the attempt
 	}
 	a.mu.Lock()

@@ -368,9 +368,10 @@ class App(Sender, _TaskDecorators):
         """Like handler, for a function that takes a list of jobs. ``concurrency`` counts batches.
 
         A batch starts when it has ``size`` jobs, or ``wait`` seconds after the handler could have started its first
-        job. The function returns None to ack all jobs, or a list with one entry per job: an exception is the outcome of
-        its job, and any other entry acks the job. Raising Postpone or Retry applies to all jobs. After any other
-        exception, the function is called again for each job alone. With ``result=True``, the entries are the results.
+        job. The function returns None to ack all jobs, or a dict from each job to its entry: an exception is the
+        outcome of its job, and any other entry acks the job. A function that does not reorder its jobs can also return
+        a list of the entries. With ``result=True``, the entries are the results. Raising Postpone or Retry applies to
+        all jobs. After any other exception, the function is called again for each job alone.
         """
         check_count("size", size)
         if "steps" in rules:

@@ -28,6 +28,7 @@ from .._job import CopiedLink, Job, Link
 from .._message import to_bytes
 from .._steps import Retrying, StepChannel, Steps, Stopped
 from . import errorplace
+from .batchentries import arrange, error_of_entry, unfinished
 from .channel import decode_job
 from .errorgroups import choose, first_unexpected, reason_of, unlink_from_group
 
@@ -367,7 +368,9 @@ class Call:
                 raise ending.error
             finally:
                 ending.clear()
-        if self.subscription.batch:
+        if isinstance(self._argument, list):
+            jobs = [attempt.job for attempt in self.attempts]
+            ending.result = arrange(ending.result, jobs, self._argument, self.subscription.stores_result)
             for i, attempt in enumerate(self.attempts):
                 attempt.returned_error = entry if isinstance(entry := self.result(ending, i), BaseException) else None
         return ending.result
@@ -376,7 +379,7 @@ class Call:
         """Returns the argument of Attempt.report for each job, or None if each job has to run again by itself."""
         result, error = ending.result, ending.error
         if not self.subscription.batch:
-            return [_unfinished(result) if error is None else error]
+            return [unfinished(result) if error is None else error]
         stopped = isinstance(error, Cancelled | asyncio.CancelledError) and any(a.cause for a in self.attempts)
         gave_up = result is None and error is None and any(a.noticed for a in self.attempts)
         if stopped or gave_up or self.interrupted:
@@ -389,9 +392,11 @@ class Call:
         if result is None:
             return [error] * count
         if isinstance(result, list | tuple) and len(result) == count:
-            return [_error_of_entry(entry) for entry in result]
+            return [error_of_entry(entry) for entry in result]
         got = f"{len(result)} entries" if isinstance(result, list | tuple) else f"a {type(result).__name__}"
-        return [TypeError(f"a batch handler must return None or a list with {count} entries, not {got}")] * count
+        return [
+            TypeError(f"a batch handler must return None, a dict or a list with {count} entries, not {got}")
+        ] * count
 
     def result(self, ending: Ending, index: int) -> object:
         """Returns what the handler has returned for one of its jobs."""
@@ -405,25 +410,6 @@ def check_result_size(data: bytes) -> bytes:
     if len(data) > _MAX_RESULT_BYTES:
         raise ValueError(f"the result has {len(data)} bytes; the limit is {_MAX_RESULT_BYTES}")
     return data
-
-
-def _error_of_entry(entry: object) -> BaseException | None:
-    if isinstance(entry, BaseException):
-        return choose(entry)
-    if entry is Duplicate:
-        return Duplicate()
-    if isinstance(entry, type) and issubclass(entry, BaseException):
-        return TypeError(f"the handler returned the class {entry.__name__} instead of an exception")
-    return _unfinished(entry)
-
-
-def _unfinished(result: object) -> TypeError | None:
-    """Returns an error for a result that stands for work which has not run, such as a generator behind a decorator."""
-    if result is not None and (
-        inspect.isgenerator(result) or inspect.isasyncgen(result) or inspect.iscoroutine(result)
-    ):
-        return TypeError(f"the handler returned a {type(result).__name__}, so its work has not run")
-    return None
 
 
 def _is_first_in_this_minute(name: str) -> bool:

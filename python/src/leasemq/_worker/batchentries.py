@@ -1,0 +1,67 @@
+"""Which of the entries that a batch handler has returned belongs to which job."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Mapping, Sequence
+
+from .._errors import Duplicate
+from .._job import Job
+from .._message import to_bytes
+from .errorgroups import choose
+
+
+class _InOrder(list[object]):
+    """One entry for each job, in the order in which the handler has received the jobs."""
+
+
+def arrange(returned: object, jobs: Sequence[Job], argument: Sequence[object], stores_results: bool) -> object:
+    """Returns the entries in the order of jobs, or what the handler has returned if that is not one entry per job.
+
+    ``argument`` is the list that the handler got, and may have changed.
+    """
+    if isinstance(returned, Mapping):
+        missing = "the dict that the batch handler has returned lacks this job; its keys must be the Job objects"
+        return _InOrder(returned[job] if job in returned else TypeError(missing) for job in jobs)
+    if isinstance(returned, _InOrder) or not isinstance(returned, list | tuple) or len(returned) != len(jobs):
+        return returned
+    moved = [returned[i] for i, job in enumerate(jobs) if i >= len(argument) or argument[i] is not job]
+    if len({_effect(entry, stores_results) for entry in moved}) > 1:
+        text = (
+            "the batch handler has reordered its jobs, so it is unknown to which of them the entries of its list"
+            " belong: return a dict from each job to its entry"
+        )
+        return _InOrder(TypeError(text) for _ in jobs)
+    return returned
+
+
+def _effect(entry: object, stores_results: bool) -> object:
+    """Returns a value that is equal for entries which can be exchanged."""
+    error = error_of_entry(entry)
+    try:
+        if isinstance(error, Duplicate):
+            return None if error.result is None else to_bytes("the result", error.result)
+        if error is None:
+            return to_bytes("the result", entry) if stores_results else None
+        return type(error), str(error), getattr(error, "delay_ms", None)
+    except Exception:
+        return id(entry)
+
+
+def error_of_entry(entry: object) -> BaseException | None:
+    if isinstance(entry, BaseException):
+        return choose(entry)
+    if entry is Duplicate:
+        return Duplicate()
+    if isinstance(entry, type) and issubclass(entry, BaseException):
+        return TypeError(f"the handler returned the class {entry.__name__} instead of an exception")
+    return unfinished(entry)
+
+
+def unfinished(result: object) -> TypeError | None:
+    """Returns an error for a result that stands for work which has not run, such as a generator behind a decorator."""
+    if result is not None and (
+        inspect.isgenerator(result) or inspect.isasyncgen(result) or inspect.iscoroutine(result)
+    ):
+        return TypeError(f"the handler returned a {type(result).__name__}, so its work has not run")
+    return None
