@@ -128,8 +128,8 @@ func TestTheUniqueKeyOfARecalledMessageIsFree(t *testing.T) {
 	r.want(c.bodies("jobs"), "22")
 }
 
-// TestAKeyThatExpiredIsItsNewMessages: a message is recalled whose key has expired and stands for another one.
-func TestAKeyThatExpiredIsItsNewMessages(t *testing.T) {
+// A delayed job keeps its key beyond the window, until it is recalled.
+func TestARecallFreesAKeyThatHasOutlastedItsWindow(t *testing.T) {
 	r := newRig(t, nil)
 	c := r.dial()
 	c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "jobs", Queues: 1, UniqueKeyMs: 60_000}, nil)
@@ -137,14 +137,14 @@ func TestAKeyThatExpiredIsItsNewMessages(t *testing.T) {
 	m.UniqueKey = "order 9"
 	first := c.send("jobs", m)[0]
 	r.advance(2 * time.Minute)
-	second := c.send("jobs", m)[0]
-	if second.MessageID == first.MessageID {
-		t.Fatal("the key has not expired")
+	if res := c.send("jobs", m)[0]; res.MessageID != first.MessageID {
+		t.Fatal("the key has expired before its job")
 	}
 	if res := c.recall("jobs", refOf(first))[0]; res.Status != protocol.OK {
 		t.Fatalf("%+v", res)
 	}
-	if res := c.send("jobs", m)[0]; res.MessageID != second.MessageID {
+	second := c.send("jobs", m)[0]
+	if res := c.send("jobs", m)[0]; second.MessageID == first.MessageID || res.MessageID != second.MessageID {
 		t.Errorf("sent again: %+v, want %+v", res, second)
 	}
 }

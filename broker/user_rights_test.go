@@ -122,7 +122,7 @@ func TestRightsOfEveryRequest(t *testing.T) {
 		protocol.OpPutUniqueRules:  {&protocol.PutUniqueRulesRequest{Topic: "orders"}, "manage topic:orders"},
 		protocol.OpListUniqueRules: {&protocol.NameRequest{Name: "orders"}, "look topic:orders"},
 		protocol.OpDeleteTopic:     {&protocol.NameRequest{Name: "orders"}, "manage topic:orders"},
-		protocol.OpNoteBroadcast:   {&protocol.NameRequest{Name: "orders"}, "look topic:orders"},
+		protocol.OpNoteBroadcast:   {&protocol.NameRequest{Name: "orders"}, "consume topic:orders"},
 		protocol.OpPurgeTopic:      {&protocol.NameRequest{Name: "orders"}, "manage topic:orders"},
 		protocol.OpCreateGroup:     {&protocol.GroupRequest{Name: "billing"}, "manage group:billing"},
 		protocol.OpUpdateGroup:     {&protocol.GroupRequest{Name: "billing"}, "manage group:billing"},

@@ -113,9 +113,10 @@ func (c *Client) putTopic(ctx context.Context, r *protocol.PutTopicRequest, o *T
 
 // UniqueRule says how long a message with a tag holds its Message.UniqueKey. It has these fields:
 //
-//	Tag   string
-//	Until protocol.UniqueUntil
-//	ForMs uint32  the window; 0 means the topic's time with protocol.UniqueUntilWindow, and otherwise no limit
+//	Until    UniqueUntil  that of package protocol
+//	ForMs    uint32       the window; 0 means the topic's time with the rule window, and otherwise no limit
+//	Tag      string
+//	Declared bool         a worker has stored the rule for one of its tasks
 type UniqueRule = protocol.UniqueRule
 
 // UniqueRules holds a topic's own rule in Topic, and those of its tags in Rules. Its method Of returns the rule for a tag.

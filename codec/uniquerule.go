@@ -17,11 +17,12 @@ const (
 // UniqueRule says how long the messages of a topic that have a tag hold their unique keys. With an empty tag, it only
 // notes that a request has stated ForMs as the topic's own time.
 type UniqueRule struct {
-	Topic   uint32
-	Removed bool
-	Until   uint8  // a protocol.UniqueUntil
-	ForMs   uint32 // 0 if no time was stated
-	Tag     []byte
+	Topic    uint32
+	Removed  bool
+	Declared bool   // by a worker, and not set by an operator
+	Until    uint8  // a protocol.UniqueUntil
+	ForMs    uint32 // 0 if no time was stated
+	Tag      []byte
 }
 
 // Type returns TypeUniqueRule.
@@ -29,14 +30,14 @@ func (*UniqueRule) Type() Type { return TypeUniqueRule }
 
 // Append appends the payload to dst.
 func (r *UniqueRule) Append(dst []byte) []byte {
-	dst = append(le.AppendUint32(dst, r.Topic), boolByte(r.Removed), r.Until)
+	dst = append(le.AppendUint32(dst, r.Topic), boolByte(r.Removed), boolByte(r.Declared), r.Until)
 	return appendShort(le.AppendUint32(dst, r.ForMs), r.Tag)
 }
 
 // Decode reads a payload, to which Tag then points. It fails if the payload has the wrong length.
 func (r *UniqueRule) Decode(b []byte) error {
 	f := fields{b: b}
-	*r = UniqueRule{f.u32(), f.bool(), f.u8(), f.u32(), f.short()}
+	*r = UniqueRule{f.u32(), f.bool(), f.bool(), f.u8(), f.u32(), f.short()}
 	return f.end()
 }
 

@@ -2809,12 +2809,14 @@ func (m *ListTopicsAnswer) Decode(b []byte) error {
 func (m *ListUniqueRulesAnswer) Append(dst []byte) []byte {
 	dst = appendU64(dst, uint64(m.Topic.Until))
 	dst = appendU32(dst, m.Topic.ForMs)
+	dst = appendBool(dst, m.Topic.Declared)
 	dst = appendShort(dst, m.Topic.Tag)
 	dst = appendCount(dst, len(m.Rules))
 	for i := range m.Rules {
 		x := &m.Rules[i]
 		dst = appendU64(dst, uint64(x.Until))
 		dst = appendU32(dst, x.ForMs)
+		dst = appendBool(dst, x.Declared)
 		dst = appendShort(dst, x.Tag)
 	}
 	return dst
@@ -2825,13 +2827,15 @@ func (m *ListUniqueRulesAnswer) Decode(b []byte) error {
 	r := reader{b: b, body: "LIST_UNIQUE_RULES answer"}
 	m.Topic.Until = UniqueUntil(r.u64("until"))
 	m.Topic.ForMs = r.u32("for ms")
+	m.Topic.Declared = r.bool("declared")
 	r.text("tag", MaxFieldBytes, &m.Topic.Tag)
-	m.Rules = resize(m.Rules, r.count("rules", 13, MaxTopicUniqueRules))
+	m.Rules = resize(m.Rules, r.count("rules", 14, MaxTopicUniqueRules))
 	for i := range m.Rules {
 		r.entry("rules", i)
 		x := &m.Rules[i]
 		x.Until = UniqueUntil(r.u64("until"))
 		x.ForMs = r.u32("for ms")
+		x.Declared = r.bool("declared")
 		r.text("tag", MaxFieldBytes, &x.Tag)
 	}
 	return r.done()
@@ -3357,6 +3361,7 @@ func (m *PutUniqueRulesRequest) Append(dst []byte) []byte {
 		x := &m.Rules[i]
 		dst = appendU64(dst, uint64(x.Until))
 		dst = appendU32(dst, x.ForMs)
+		dst = appendBool(dst, x.Declared)
 		dst = appendShort(dst, x.Tag)
 	}
 	dst = appendCount(dst, len(m.Removed))
@@ -3370,12 +3375,13 @@ func (m *PutUniqueRulesRequest) Append(dst []byte) []byte {
 func (m *PutUniqueRulesRequest) Decode(b []byte) error {
 	r := reader{b: b, body: "PUT_UNIQUE_RULES request"}
 	r.text("topic", MaxWireNameBytes, &m.Topic)
-	m.Rules = resize(m.Rules, r.count("rules", 13, MaxPutUniqueRules))
+	m.Rules = resize(m.Rules, r.count("rules", 14, MaxPutUniqueRules))
 	for i := range m.Rules {
 		r.entry("rules", i)
 		x := &m.Rules[i]
 		x.Until = UniqueUntil(r.u64("until"))
 		x.ForMs = r.u32("for ms")
+		x.Declared = r.bool("declared")
 		r.text("tag", MaxFieldBytes, &x.Tag)
 	}
 	r.list = ""

@@ -11,12 +11,14 @@ const (
 
 // UniqueRule says how long a message with a tag holds its unique key.
 //
-//wire:layout Until ForMs Tag
+//wire:layout Until ForMs Declared Tag
 type UniqueRule struct {
 	Until UniqueUntil
 	// ForMs is the window. 0 stands for the topic's time with UniqueUntilWindow, and otherwise for no limit.
 	ForMs uint32
 	Tag   string
+	// Declared says that a worker has stored the rule for one of its tasks. Workers remove only such rules.
+	Declared bool
 }
 
 // String says how long a key is taken, as in "1h" or "until ended, at most 1h".

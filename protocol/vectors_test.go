@@ -671,12 +671,12 @@ func vectors() []vector {
 			Removals: []TopicRemovals{{3, 1000, 12}},
 		}),
 		request("PUT_UNIQUE_RULES", OpPutUniqueRules, &PutUniqueRulesRequest{
-			Topic: "tasks", Rules: []UniqueRule{{UniqueUntilEnded, 3_600_000, "export"}}, Removed: []string{"mail"},
+			Topic: "tasks", Rules: []UniqueRule{{UniqueUntilEnded, 3_600_000, "export", true}}, Removed: []string{"mail"},
 		}),
 		answer("PUT_UNIQUE_RULES", OpPutUniqueRules, nil),
 		request("LIST_UNIQUE_RULES", OpListUniqueRules, &NameRequest{Name: "tasks"}),
 		answer("LIST_UNIQUE_RULES", OpListUniqueRules, &ListUniqueRulesAnswer{
-			Topic: UniqueRule{ForMs: 600_000}, Rules: []UniqueRule{{UniqueUntilEnded, 3_600_000, "export"}},
+			Topic: UniqueRule{ForMs: 600_000}, Rules: []UniqueRule{{UniqueUntilEnded, 3_600_000, "export", true}},
 		}),
 		request("RESET_GROUP", OpResetGroup, &ResetGroupRequest{Group: "billing", Topic: "orders", Queues: []uint16{2, 5}, To: ResetToOffset, At: 41, DropDead: true}),
 		answer("RESET_GROUP", OpResetGroup, &ResetGroupAnswer{Rows: []ResetQueue{{Queue: 2, Before: 812, Next: 41, Again: 770, Leased: 3, Dead: 1}, {Queue: 5, Before: 40, Next: 41, Passed: 1}}}),

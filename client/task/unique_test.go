@@ -95,3 +95,16 @@ func TestWorkerThatMayNotStoreItsRuleStartsOnlyIfItGetsIt(t *testing.T) {
 		}
 	})
 }
+
+func TestAWorkerKeepsTheRuleThatAnOperatorHasSetForItsTask(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		own := client.UniqueRule{Tag: "charge", ForMs: 3_600_000}
+		check(t, b.client.CreateTopicWith(t.Context(), "tasks", client.TopicOptions{Queues: 1}))
+		check(t, b.client.SetUniqueRules(t.Context(), "tasks", []client.UniqueRule{own}))
+		b.deploy(muxOf(task.New[task.None]("charge")))
+		rules, err := b.client.UniqueRules(t.Context(), "tasks")
+		if check(t, err); rules.Of("charge") != own {
+			t.Errorf("the rules are %+v", rules)
+		}
+	})
+}

@@ -139,8 +139,8 @@ var limitTexts = map[string][2]string{
 	"delayed": {"Delayed messages (`delay_pending`).", "Delayed sends to the topic are refused."},
 	"dead-letters": {"Dead letters (`dead_letters`). Each takes about 130 bytes of memory.",
 		"Jobs that would become dead letters keep retrying."},
-	"unique-keys": {"Remembered unique keys (`unique_keys`). Each takes 80 bytes of memory.",
-		"Sends with a unique key are refused until the topic's oldest key expires. " +
+	"unique-keys": {"Remembered unique keys (`unique_keys`). Each takes 80 bytes of memory, and more while it outlasts its time.",
+		"Sends with a unique key are refused until a key of the topic expires, or a job that has outlasted its key's time finishes. " +
 			"Copies to `%DLQ%GROUP` also wait, because each uses a key for one hour."},
 	"producers": {"Producers that have sent in the last 15 minutes (`producers_busy`). " +
 		"Each run of `leasemq send` is one. A producer with one message takes 61 bytes of memory.",
@@ -238,7 +238,9 @@ func TestReferenceFixedLimits(t *testing.T) {
 		{"Session timeout", span(protocol.MinSessionTimeoutMs) + " to " + span(protocol.MaxSessionTimeoutMs)},
 		{"Time that a pop can wait", span(protocol.MaxAwaitMs)},
 		{"Delay of a message", span(protocol.MaxDelayMs)},
-		{"Time that a unique key is remembered", span(protocol.MaxUniqueForMs)},
+		{"Stated time for which a unique key is remembered", span(protocol.MaxUniqueForMs)},
+		{"[Unique rules of tags](delivery.md#declared-rules) of one topic", protocol.MaxTopicUniqueRules},
+		{"Unique rules of all topics", protocol.MaxUniqueRules},
 	} {
 		table += markdownRow(fmt.Sprint(row[0]), fmt.Sprint(row[1]))
 	}

@@ -50,7 +50,7 @@ func (t *Topics) applyUniqueRule(r *codec.UniqueRule) {
 		rules = map[uint64]protocol.UniqueRule{}
 		t.uniqueRules[r.Topic] = rules
 	}
-	rules[tagHash] = protocol.UniqueRule{Until: protocol.UniqueUntil(r.Until), ForMs: r.ForMs, Tag: string(r.Tag)}
+	rules[tagHash] = protocol.UniqueRule{Until: protocol.UniqueUntil(r.Until), ForMs: r.ForMs, Tag: string(r.Tag), Declared: r.Declared}
 	counts.add(rules[tagHash], 1)
 	t.numUniqueRules++
 }
@@ -122,7 +122,7 @@ func (u uniqueRules) rows(emit Emit) error {
 	for _, id := range slices.Sorted(maps.Keys(u)) {
 		for _, tagHash := range slices.Sorted(maps.Keys(u[id])) {
 			r := u[id][tagHash]
-			row := codec.UniqueRule{Topic: id, Until: uint8(r.Until), ForMs: r.ForMs, Tag: []byte(r.Tag)}
+			row := codec.UniqueRule{Topic: id, Declared: r.Declared, Until: uint8(r.Until), ForMs: r.ForMs, Tag: []byte(r.Tag)}
 			b = row.Append(b[:0])
 			if err := emit(codec.RowUniqueRule, b); err != nil {
 				return err

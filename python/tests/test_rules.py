@@ -72,6 +72,6 @@ def test_a_schedule_ends_when_its_task_no_longer_has_it(project, broker):
     project.write('app.task(name="cleanup", every="1h")(lambda: None)')
     project.drain()
     assert "cleanup" in broker.run("schedule", "list")
-    project.write('app.task(name="cleanup")(lambda: None)')
+    project.write('app.task(name="cleanup")(lambda: None); app.task(name="added")(lambda: None)')
     project.start()
     wait_for(lambda: "cleanup" not in broker.run("schedule", "list"), "the end of the schedule")

@@ -187,7 +187,7 @@ func rights() map[protocol.Opcode]func(*leader.Request) request.Right {
 		},
 		protocol.OpSetKeyLimit:   named(manage, group, func(r *protocol.SetKeyLimitRequest) string { return r.Group }),
 		protocol.OpSubscribe:     named(manage, group, func(r *protocol.SubscribeRequest) string { return r.Group }),
-		protocol.OpNoteBroadcast: named(look, topic, func(r *protocol.NameRequest) string { return r.Name }),
+		protocol.OpNoteBroadcast: named(consume, topic, func(r *protocol.NameRequest) string { return r.Name }),
 		protocol.OpListKeys:      named(look, group, func(r *protocol.NameRequest) string { return r.Name }),
 
 		// The handlers also check the topic of a schedule that exists.

@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/protocol"
@@ -151,7 +152,8 @@ func (t *Table) IsScheduled(key Key, hash uint64) bool {
 	return r != nil && r.scheduled > 0
 }
 
-// ProgramHas reports whether a live session of a program has declared a task.
+// ProgramHas reports whether a live session of a program has declared a task. A program has a word for each of its
+// identities, and one equal word is enough.
 func (t *Table) ProgramHas(key Key, hash uint64, program string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -160,11 +162,16 @@ func (t *Table) ProgramHas(key Key, hash uint64, program string) bool {
 		return false
 	}
 	for _, l := range t.lists {
-		if l.key.Key == key && l.program == program && slices.Contains(l.rows, r) {
+		if l.key.Key == key && shareAWord(l.program, program) && slices.Contains(l.rows, r) {
 			return true
 		}
 	}
 	return false
+}
+
+func shareAWord(a, b string) bool {
+	words := strings.Fields(a)
+	return slices.ContainsFunc(strings.Fields(b), func(word string) bool { return slices.Contains(words, word) })
 }
 
 // Workers returns the live sessions that have declared a task, in no particular order.

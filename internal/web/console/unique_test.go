@@ -13,7 +13,7 @@ func TestTopicsShowWhatFreesAUniqueKey(t *testing.T) {
 	if err := w.Client.CreateTopicWith(t.Context(), "reports", o); err != nil {
 		t.Fatal(err)
 	}
-	for topic, want := range map[string]string{"reports": "ended, at most 24h", "payments": ""} {
+	for topic, want := range map[string]string{"reports": "ended", "payments": ""} {
 		rows := w.Rows("topics", url.Values{"q": {topic}})
 		if len(rows) != 1 || rows[0]["unique"] != want || rows[0]["limits"] != "" {
 			t.Errorf("topic %s has the rows %v, want unique until %q", topic, rows, want)

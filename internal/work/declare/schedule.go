@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -24,6 +25,9 @@ type Schedule struct {
 	// ProgramTopics are the topics of all tasks of that program. The names of schedules are unique in the broker, but
 	// those of tasks only in their program. These fields decide whether a schedule on another topic belongs to this task,
 	// which has moved, or to a task of another program.
+	//
+	// Further lines of Program identify the program less exactly. On the schedule's own topic, which programs do not
+	// share, one equal line is enough.
 	Program       string
 	ProgramTopics []string
 }
@@ -166,7 +170,7 @@ func (p *placer) hasLeft(ctx context.Context, s *Schedule, x *client.ScheduleInf
 	if slices.Contains(s.ProgramTopics, topic) { // programs do not share topics
 		return true, nil
 	}
-	if program := programOf(x); program != "" && program != ProgramMark(s.Program) {
+	if program := programOf(x); program != "" && firstWord(program) != firstWord(ProgramMark(s.Program)) {
 		return false, nil
 	}
 	// One program can be deployed twice with different topics, so the schedule stays with any workers of its topic.
@@ -192,12 +196,19 @@ func (p *placer) nameWithTopic(s *Schedule) string {
 	return name
 }
 
-// ProgramMark returns the value that marks the schedules of a program's tasks. It is empty if program is.
+// ProgramMark returns the value that marks the schedules of a program's tasks. It has a word for each line of program.
 func ProgramMark(program string) string {
-	if program == "" {
-		return ""
+	var words []string
+	for line := range strings.Lines(program) {
+		words = append(words, shortHash(strings.TrimSuffix(line, "\n")))
 	}
-	return shortHash(program)
+	return strings.Join(words, " ")
+}
+
+// firstWord returns the most exact identity in the mark of a program.
+func firstWord(mark string) string {
+	word, _, _ := strings.Cut(mark, " ")
+	return word
 }
 
 // programOf returns the mark of a task's schedule. It is empty for other schedules, and for those of version 0.5.

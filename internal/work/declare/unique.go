@@ -43,7 +43,7 @@ func (r KeyRule) isStated() bool { return r.For != 0 || r.Until != "" }
 
 func (r KeyRule) wire() client.UniqueRule {
 	until, _ := uniqueUntilRule.ParseWord(string(r.Until)) // an empty word gives window
-	return client.UniqueRule{Tag: r.Task, Until: protocol.UniqueUntil(until), ForMs: uint32(r.For.Milliseconds())}
+	return client.UniqueRule{Tag: r.Task, Until: protocol.UniqueUntil(until), ForMs: uint32(r.For.Milliseconds()), Declared: true}
 }
 
 // Keys is what a program states about the unique keys of one topic. It has a rule for each of the program's tasks.
@@ -53,7 +53,7 @@ type Keys struct {
 	Rules      []KeyRule
 }
 
-// Apply makes the broker store the stated rules, and removes the stored rules of the tasks that state none. It creates a
+// Apply makes the broker store the stated rules, and removes the declared rules of the tasks that state none. It creates a
 // missing topic, and waits for a broker that is down until ctx ends. It returns an error if a task would run with another
 // rule than it states, because the user may not change the topic.
 //
@@ -118,7 +118,7 @@ func (k Keys) store(ctx context.Context, c *client.Client, log *slog.Logger) err
 	for _, r := range k.Rules {
 		if stored := has.Of(r.Task); r.isStated() && stored != r.wire() {
 			changed = append(changed, r.wire())
-		} else if !r.isStated() && stored.Tag != "" {
+		} else if !r.isStated() && stored.Declared {
 			removed = append(removed, r.Task)
 		}
 	}
@@ -133,7 +133,7 @@ func (k Keys) store(ctx context.Context, c *client.Client, log *slog.Logger) err
 }
 
 // refusal returns the error for a user who may not store the changed rules. It is nil if the topic's own rule does the
-// same. A rule that no task states any more is left to the operator, who may have set it.
+// same. A rule that no task states any more is left to the operator.
 func (k Keys) refusal(has *client.UniqueRules, changed []client.UniqueRule, cause error) error {
 	var commands []string
 	for _, r := range changed {
@@ -216,6 +216,9 @@ func readTopicKeys(ctx context.Context, c *client.Client, topic string) (has Key
 		return has, false, err
 	}
 	rules, err := c.TopicRules(ctx)
-	until := client.UniqueUntil(rules[topics[i].ID].UniqueUntil.String())
-	return KeyRule{For: time.Duration(topics[i].UniqueKeyMs) * time.Millisecond, Until: until}, true, err
+	until, forMs := client.UniqueUntil(rules[topics[i].ID].UniqueUntil.String()), topics[i].UniqueKeyMs
+	if own, err := c.UniqueRules(ctx, topic); err == nil { // only this answer tells a stated day from no limit
+		forMs = own.Topic.ForMs
+	}
+	return KeyRule{For: time.Duration(forMs) * time.Millisecond, Until: until}, true, err
 }

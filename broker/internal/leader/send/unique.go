@@ -72,7 +72,7 @@ func (sd *Sender) PutUniqueRules(o *request.Request, r *protocol.PutUniqueRulesR
 			added++
 		}
 		if old != x || len(records) > 0 && slices.Contains(r.Removed, x.Tag) {
-			records = append(records, codec.UniqueRule{Topic: id, Until: uint8(x.Until), ForMs: x.ForMs, Tag: []byte(x.Tag)})
+			records = append(records, codec.UniqueRule{Topic: id, Declared: x.Declared, Until: uint8(x.Until), ForMs: x.ForMs, Tag: []byte(x.Tag)})
 		}
 	}
 	if len(records) == 0 || o.Refused(cmp.Or(sd.admitUniqueRules(id, r.Topic, added), sd.Tx.Admit(node.NewState(o.Reserved)))) {
