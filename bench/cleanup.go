@@ -35,8 +35,7 @@ func (run *Run) needTopic(ctx context.Context, c *client.Client, topic string, q
 	}
 	// This lets --retention-size delete what no group reads. A size limit would also delete the backlog that a run
 	// measures. A broker that refuses the note still has the age limit.
-	call := clienthook.RoundTrip.(func(context.Context, *client.Client, protocol.Opcode, protocol.Body, protocol.Body) error)
-	_ = call(ctx, c, protocol.OpNoteBroadcast, &protocol.NameRequest{Name: topic}, nil)
+	_ = clienthook.Of(c).Call(ctx, protocol.OpNoteBroadcast, nil, &protocol.NameRequest{Name: topic}, nil)
 	return nil
 }
 

@@ -195,7 +195,7 @@ func (run *Run) subscribe(ctx context.Context, clients []*client.Client, topics 
 			return nil, err
 		}
 	}
-	if err := clients[0].CreateGroup(ctx, group, client.GroupRules{}); err != nil {
+	if err := clients[0].CreateGroupWith(ctx, group, client.GroupOptions{}); err != nil {
 		return nil, fmt.Errorf("bench: group %s: %w", group, err)
 	}
 	sessions := make([]*client.Session, 0, len(clients))

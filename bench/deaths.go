@@ -11,6 +11,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -157,7 +158,7 @@ func (w *deathsWorkload) Run(ctx context.Context, run *Run) (err error) {
 		return err
 	}
 	rules := client.GroupRules{SessionTimeoutMs: uint32(w.timeout.Milliseconds()), HeartbeatMs: uint32(w.timeout.Milliseconds() / 3), Assigned: w.assigned}
-	if err := admin.CreateGroup(ctx, run.Group, rules); err != nil {
+	if err := plumbing.CreateGroup(ctx, admin, run.Group, rules); err != nil {
 		return fmt.Errorf("bench: group %s: %w", run.Group, err)
 	}
 	d.dying = &rawWorkers{

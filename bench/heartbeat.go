@@ -9,6 +9,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -111,7 +112,7 @@ func (w *heartbeatWorkload) Run(ctx context.Context, run *Run) error {
 	}
 	ms := uint32(w.interval.Milliseconds())
 	rules := client.GroupRules{HeartbeatMs: ms, SessionTimeoutMs: max(ms*10/3, protocol.MinSessionTimeoutMs)}
-	if err := clients[0].CreateGroup(ctx, run.Group, rules); err != nil {
+	if err := plumbing.CreateGroup(ctx, clients[0], run.Group, rules); err != nil {
 		return fmt.Errorf("bench: group %s: %w", run.Group, err)
 	}
 	defer cleanUpGroup(ctx, clients[0], run.Group, nil)

@@ -26,7 +26,7 @@ const (
 // "heartbeat", using a separate session on an otherwise idle connection.
 func (run *Run) besideHeartbeats(ctx context.Context, c *client.Client, work func() error) error {
 	group := run.Group + "-heartbeats"
-	if err := c.CreateGroup(ctx, group, client.GroupRules{}); err != nil {
+	if err := c.CreateGroupWith(ctx, group, client.GroupOptions{}); err != nil {
 		return fmt.Errorf("bench: group %s: %w", group, err)
 	}
 	s, err := c.Register(ctx, group, client.RegisterOptions{})

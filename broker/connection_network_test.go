@@ -11,6 +11,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/netserver"
 )
@@ -86,7 +87,7 @@ func TestManyAtOnce(t *testing.T) {
 	defer cancel()
 	const producers, consumers, each = 3, 4, 600
 	admin := s.dial(ctx)
-	if err := admin.CreateTopic(ctx, "jobs", 5); err != nil {
+	if err := admin.CreateTopicWith(ctx, "jobs", client.TopicOptions{Queues: 5}); err != nil {
 		t.Fatal(err)
 	}
 	var mu sync.Mutex
@@ -183,10 +184,10 @@ func TestConsumersOverTheNetwork(t *testing.T) {
 	defer cancel()
 	const n = 1000
 	admin := s.dial(ctx)
-	if err := admin.CreateTopic(ctx, "jobs", 4); err != nil {
+	if err := admin.CreateTopicWith(ctx, "jobs", client.TopicOptions{Queues: 4}); err != nil {
 		t.Fatal(err)
 	}
-	if err := admin.CreateGroup(ctx, "group", client.GroupRules{BackOffMinMs: 10, BackOffMaxMs: 10}); err != nil {
+	if err := plumbing.CreateGroup(ctx, admin, "group", client.GroupRules{BackOffMinMs: 10, BackOffMaxMs: 10}); err != nil {
 		t.Fatal(err)
 	}
 	var mu sync.Mutex
@@ -389,7 +390,7 @@ func TestAReaderThatPauses(t *testing.T) {
 		t.Fatal(err)
 	}
 	other := s.dial(ctx)
-	if err := other.CreateTopic(ctx, "jobs", 1); err != nil {
+	if err := other.CreateTopicWith(ctx, "jobs", client.TopicOptions{Queues: 1}); err != nil {
 		t.Fatal(err)
 	}
 	var all sync.WaitGroup
@@ -443,7 +444,7 @@ func TestWhatIsCutIsNotLost(t *testing.T) {
 	}
 	defer small.Close()
 	other := s.dial(ctx)
-	if err := other.CreateTopic(ctx, "jobs", 8); err != nil {
+	if err := other.CreateTopicWith(ctx, "jobs", client.TopicOptions{Queues: 8}); err != nil {
 		t.Fatal(err)
 	}
 	producer := other.Producer(client.ProducerOptions{Compression: client.CompressNone})
@@ -540,7 +541,7 @@ func TestPeekIsWholeWhileMuchIsUnread(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	if err := c.CreateTopic(ctx, "jobs", 1); err != nil {
+	if err := c.CreateTopicWith(ctx, "jobs", client.TopicOptions{Queues: 1}); err != nil {
 		t.Fatal(err)
 	}
 	producer := c.Producer(client.ProducerOptions{Compression: client.CompressNone})

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -69,25 +71,25 @@ func TestEveryActionIsNoted(t *testing.T) {
 			}
 			want = append(want, entry)
 		}
-		does("topic create topic=orders group= messages=0 [--queues 1]", func() error { return operator.CreateTopic(ctx, "orders", 1) })
-		does("topic create topic=orders group= messages=0 [--queues 1] TOPIC_EXISTS", func() error { return operator.CreateTopic(ctx, "orders", 1) })
+		does("topic create topic=orders group= messages=0 [--queues 1]", func() error { return operator.CreateTopicWith(ctx, "orders", client.TopicOptions{Queues: 1}) })
+		does("topic create topic=orders group= messages=0 [--queues 1] TOPIC_EXISTS", func() error { return operator.CreateTopicWith(ctx, "orders", client.TopicOptions{Queues: 1}) })
 		does("topic update topic=orders group= messages=0 [--queues 2 --unique-for 10m]", func() error {
 			return operator.UpdateTopicWith(ctx, "orders", client.TopicOptions{Queues: 2, UniqueKeyFor: 10 * time.Minute})
 		})
 		does("group create topic= group=billing messages=0 [--back-off none --max-failures 1]", func() error {
-			return operator.CreateGroup(ctx, "billing", client.GroupRules{MaxFailures: 1, BackOff: protocol.BackOffNone})
+			return plumbing.CreateGroup(ctx, operator, "billing", client.GroupRules{MaxFailures: 1, BackOff: protocol.BackOffNone})
 		})
 		does("group update topic= group=billing messages=0 [--invisible 1m --max-renewals 7]", func() error {
-			return operator.UpdateGroup(ctx, "billing", client.GroupRules{InvisibleMs: 60_000, MaxRenewals: 7})
+			return plumbing.UpdateGroup(ctx, operator, "billing", client.GroupRules{InvisibleMs: 60_000, MaxRenewals: 7})
 		})
 		does("group update topic= group=billing messages=0 [--max-renewals -1 --max-total 0 --back-off exponential --max-failures -1 --hold forever --pause 0]", func() error {
-			return operator.UpdateGroup(ctx, "billing", client.GroupRules{
+			return plumbing.UpdateGroup(ctx, operator, "billing", client.GroupRules{
 				MaxRenewals: protocol.UnlimitedRenewals, MaxTotalMs: protocol.UnlimitedTotal, BackOff: protocol.BackOffExponentialAgain, MaxFailures: 255,
 				HoldMs: protocol.HoldForever, PauseMs: protocol.EndPause,
 			})
 		})
 		does("group update topic= group=billing messages=0 [--back-off none --max-failures 1]", func() error {
-			return operator.UpdateGroup(ctx, "billing", client.GroupRules{MaxFailures: 1, BackOff: protocol.BackOffNone})
+			return plumbing.UpdateGroup(ctx, operator, "billing", client.GroupRules{MaxFailures: 1, BackOff: protocol.BackOffNone})
 		})
 		does("group pause topic= group=billing messages=0", func() error { return operator.PauseGroup(ctx, "billing", 0) })
 		does("group pause topic= group=billing messages=0 [--for 1h]", func() error { return operator.PauseGroup(ctx, "billing", time.Hour) })
@@ -122,7 +124,7 @@ func TestEveryActionIsNoted(t *testing.T) {
 			return err
 		})
 		does("message cancel topic=orders group=billing messages=1", func() error {
-			_, err := operator.CancelMessage(ctx, ids[1], "billing")
+			_, err := operator.CancelJob(ctx, client.JobRef{ID: ids[1], Group: "billing"})
 			return err
 		})
 		_, err = s.Ack(ctx, batch.Deliveries[2])
@@ -165,11 +167,11 @@ func TestEveryActionIsNoted(t *testing.T) {
 			return err
 		})
 		does("delay recall topic=orders group= messages=1", func() error {
-			_, err := operator.Recall(ctx, "orders", delayed)
+			_, err := clienthook.Of(operator).Recall(ctx, "orders", delayed)
 			return err
 		})
 		does("delay recall topic=orders group= messages=0 NOT_PENDING", func() error {
-			_, err := operator.Recall(ctx, "orders", delayed)
+			_, err := clienthook.Of(operator).Recall(ctx, "orders", delayed)
 			return err
 		})
 		does("topic purge topic=orders group= messages=4", func() error { return operator.PurgeTopic(ctx, "orders") })
@@ -228,12 +230,12 @@ func TestNewestActionIsFirst(t *testing.T) {
 		operator, _ := h.process()
 		defer operator.Close()
 		for i := range 20 {
-			if err := busy.CreateTopic(t.Context(), fmt.Sprint("topic-", i), 1); err != nil {
+			if err := busy.CreateTopicWith(t.Context(), fmt.Sprint("topic-", i), client.TopicOptions{Queues: 1}); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(time.Minute / 2)
 		}
-		if err := busy.CreateTopic(t.Context(), "last", 1); err != nil {
+		if err := busy.CreateTopicWith(t.Context(), "last", client.TopicOptions{Queues: 1}); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)

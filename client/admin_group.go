@@ -90,7 +90,7 @@ func (c *Client) CreateGroupWith(ctx context.Context, name string, o GroupOption
 	if err != nil {
 		return err
 	}
-	return c.CreateGroup(ctx, name, rules)
+	return c.putGroup(ctx, protocol.OpCreateGroup, name, rules)
 }
 
 // UpdateGroupWith changes the rules of a group. Existing sessions keep their heartbeat interval and timeout.
@@ -99,7 +99,12 @@ func (c *Client) UpdateGroupWith(ctx context.Context, name string, o GroupOption
 	if err != nil {
 		return err
 	}
-	return c.UpdateGroup(ctx, name, rules)
+	return c.putGroup(ctx, protocol.OpUpdateGroup, name, rules)
+}
+
+func (c *Client) putGroup(ctx context.Context, op protocol.Opcode, name string, rules GroupRules) error {
+	request := protocol.GroupRequest{Name: name, Rules: rules}
+	return c.admin(ctx, op, request.Validate(), &request, nil)
 }
 
 // rules converts o to GroupRules. Each option sets the rule with the same field name, ignoring the suffix Ms. The
@@ -167,20 +172,6 @@ func (o *GroupOptions) rules(op protocol.Opcode) (r GroupRules, err error) {
 	return r, nil
 }
 
-// CreateGroup creates a group. Zero fields of rules get their defaults. CreateGroupWith does the same with durations
-// instead of milliseconds.
-func (c *Client) CreateGroup(ctx context.Context, name string, rules GroupRules) error {
-	request := protocol.GroupRequest{Name: name, Rules: rules}
-	return c.admin(ctx, protocol.OpCreateGroup, request.Validate(), &request, nil)
-}
-
-// UpdateGroup changes the rules of a group. Zero fields of rules are left unchanged. UpdateGroupWith does the same with
-// durations instead of milliseconds.
-func (c *Client) UpdateGroup(ctx context.Context, name string, rules GroupRules) error {
-	request := protocol.GroupRequest{Name: name, Rules: rules}
-	return c.admin(ctx, protocol.OpUpdateGroup, request.Validate(), &request, nil)
-}
-
 // PauseGroup stops deliveries to a group for the given time, or until ResumeGroup if length is 0. Consumers finish
 // their leased messages, and their pops wait. The pause survives a broker restart, and replaces any earlier pause.
 //
@@ -193,12 +184,12 @@ func (c *Client) PauseGroup(ctx context.Context, name string, length time.Durati
 	case length > 0:
 		ms = uint64(length.Milliseconds())
 	}
-	return c.UpdateGroup(ctx, name, GroupRules{PauseMs: ms})
+	return c.putGroup(ctx, protocol.OpUpdateGroup, name, GroupRules{PauseMs: ms})
 }
 
 // ResumeGroup ends the pause of a group. It does nothing if the group is not paused.
 func (c *Client) ResumeGroup(ctx context.Context, name string) error {
-	return c.UpdateGroup(ctx, name, GroupRules{PauseMs: protocol.EndPause})
+	return c.putGroup(ctx, protocol.OpUpdateGroup, name, GroupRules{PauseMs: protocol.EndPause})
 }
 
 // DeleteGroup deletes a group and its positions. The broker refuses while the group has live sessions.
@@ -283,38 +274,15 @@ func (c *Client) groupByKey(m protocol.GroupByKey) {
 
 // These calls are for programs that treat all rules alike, by the tables protocol.Rules and protocol.TopicRuleTable.
 
-// GroupRules returns the rules that a group enforces, in a form that CreateGroup accepts. If MaxFailures, MaxExpiries
+// groupRules returns the rules that a group enforces, in a form that can create a group. If MaxFailures, MaxExpiries
 // or MaxSessionLosses was never set, it is 255 (no limit) here, whereas ShowGroup reports its default.
 //
 // Errors: ErrGroupNotFound.
-func (c *Client) GroupRules(ctx context.Context, name string) (GroupRules, error) {
+func (c *Client) groupRules(ctx context.Context, name string) (GroupRules, error) {
 	var answer protocol.GroupRequest
 	request := &protocol.NameRequest{Name: name}
 	if err := c.admin(ctx, protocol.OpShowRules, protocol.CheckName("group", name), request, &answer); err != nil {
 		return GroupRules{}, err
 	}
 	return answer.Rules, nil
-}
-
-// TopicRules returns the limits and other rules of topics by TopicInfo.ID. Topics without rules are left out.
-func (c *Client) TopicRules(ctx context.Context) (map[uint32]protocol.TopicRules, error) {
-	var answer protocol.ListTopicRulesAnswer
-	if err := c.admin(ctx, protocol.OpListTopicRules, nil, nil, &answer); err != nil {
-		return nil, err
-	}
-	rules := map[uint32]protocol.TopicRules{}
-	for _, x := range answer.Rules {
-		rules[x.Topic] = rules[x.Topic].With([]protocol.TopicRuleValue{{Number: x.Number, Value: x.Value}})
-	}
-	return rules, nil
-}
-
-// SetTopicRules sets limits of a topic and leaves its other settings as they are. The values must be sorted by number;
-// a value of 0 removes a limit.
-//
-// Errors: ErrTopicNotFound; ErrInvalid; ErrOutcomeUnknown if the answer was lost, in which case the call can be
-// repeated.
-func (c *Client) SetTopicRules(ctx context.Context, name string, values ...protocol.TopicRuleValue) error {
-	request := &protocol.PutTopicRequest{Name: name, Rules: values}
-	return c.admin(ctx, protocol.OpPutTopic, request.Validate(), request, nil)
 }

@@ -20,7 +20,7 @@ import (
 type GroupSummary = protocol.GroupSummary
 
 // GroupRules are the rules of a group in the form that the broker uses, with times in milliseconds. GroupOptions is
-// more convenient for setting them. A zero field means the default, or no change in Client.UpdateGroup. The fields and
+// more convenient for setting them. A zero field means the default, or no change in an update. The fields and
 // their defaults are:
 //
 //	InvisibleMs      uint32     length of a lease: 30,000
@@ -42,18 +42,18 @@ type GroupSummary = protocol.GroupSummary
 //	PauseMs          uint64     remaining time of a pause (Client.PauseGroup): none
 //	DeadForMs        uint64     how long a dead letter is kept, or protocol.HoldForever: 2,592,000,000 (30 days)
 //	From             uint64     start in a new topic, in Unix milliseconds or protocol.FromLatest: earliest
-//	Unordered        bool       whether Client.UpdateGroup turns Ordered off: no
+//	Unordered        bool       whether an update turns Ordered off: no
 //	OnDead           OnDead     whether a dead letter blocks its order key: OnDeadFree
 //	MaxPerKey        uint32     leased messages per order key, or protocol.UnlimitedPerKey: no limit
 //	MaxKeyRate       uint32     starts per second and order key, or protocol.UnlimitedPerKey: no limit
-//	Unassigned       bool       whether Client.UpdateGroup turns Assigned off: no
+//	Unassigned       bool       whether an update turns Assigned off: no
 //	MoveMs           uint32     time that a consumer has to hand over a queue: 30,000
 //	StalledMs        uint64     time without progress until a consumer is stalled, or protocol.NeverStalled: 600,000
 //	OnStalled        OnStalled  whether the leases of a stalled consumer are released: OnStalledMark
 //	MaxRate          uint32     starts of the whole group per RatePerMs, or protocol.UnlimitedRate: no limit
 //	RatePerMs        uint32     period of MaxRate: 1,000
 //	Fair             bool       whether the order key with the fewest leased messages goes first: no
-//	Unfair           bool       whether Client.UpdateGroup turns Fair off: no
+//	Unfair           bool       whether an update turns Fair off: no
 type GroupRules = protocol.GroupRules
 
 // BackOff selects how the wait before a retry grows.
@@ -143,9 +143,9 @@ func (c *Client) ShowGroup(ctx context.Context, name string) (*GroupInfo, error)
 	return answer, nil
 }
 
-// HiddenGroups returns, by topic name, the number of groups that read the topic and that the user has no right to see.
-// Backlog and FindMessage leave those groups out. Topics without hidden groups have no entry.
-func (c *Client) HiddenGroups(ctx context.Context) (map[string]int, error) {
+// hiddenGroups returns, by topic name, the number of groups that read the topic and that the user has no right to see.
+// Backlog and FindJob leave those groups out. Topics without hidden groups have no entry.
+func (c *Client) hiddenGroups(ctx context.Context) (map[string]int, error) {
 	var a protocol.ListHiddenAnswer
 	if c.link.login.knowsUser() { // nothing is hidden on a broker without users
 		if err := c.admin(ctx, protocol.OpListHidden, nil, nil, &a); err != nil {
@@ -308,19 +308,4 @@ func (c *Client) FenceSession(ctx context.Context, group string, id uint64) (*Fe
 		return nil, err
 	}
 	return &FencedSession{a.Group, a.ConsumerID, int(a.Leases)}, nil
-}
-
-// StalledConsumers returns the number of stalled consumers by group name, omitting groups that have none. A consumer is
-// stalled if it, or one of its handlers, has neither finished a message nor reported progress for GroupOptions.Stalled.
-// Client.Sessions identifies them.
-func (c *Client) StalledConsumers(ctx context.Context) (map[string]int, error) {
-	var a protocol.ListStalledAnswer
-	if err := c.admin(ctx, protocol.OpListStalled, nil, nil, &a); err != nil {
-		return nil, err
-	}
-	stalled := make(map[string]int, len(a.Groups))
-	for _, g := range a.Groups {
-		stalled[g.Name] = int(g.Sessions)
-	}
-	return stalled, nil
 }

@@ -19,9 +19,9 @@ func TestCommentsOfAliasesTellTheirFields(t *testing.T) {
 	types := map[string]reflect.Type{
 		"TopicInfo": reflect.TypeFor[TopicInfo](), "GroupSummary": reflect.TypeFor[GroupSummary](), "GroupRules": reflect.TypeFor[GroupRules](),
 		"GroupInfo": reflect.TypeFor[GroupInfo](), "SessionInfo": reflect.TypeFor[SessionInfo](), "CursorInfo": reflect.TypeFor[CursorInfo](),
-		"Stat": reflect.TypeFor[Stat](), "AckEntry": reflect.TypeFor[AckEntry](), "UniqueRule": reflect.TypeFor[UniqueRule](),
+		"Stat": reflect.TypeFor[Stat](), "AckEntry": reflect.TypeFor[AckEntry](),
 	}
-	others := []string{"BackOff", "OnDead", "OnStalled", "Cause", "MessageID", "Priority", "Property", "UniqueRules"} // without fields, or told in a sentence
+	others := []string{"BackOff", "OnDead", "OnStalled", "Cause", "MessageID", "Priority", "Property"} // without fields, or told in a sentence
 	for name, comment := range aliases(t) {
 		x, known := types[name]
 		if !known {

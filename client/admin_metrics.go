@@ -143,7 +143,7 @@ func (c *Client) Backlog(ctx context.Context, f BacklogFilter) ([]Backlog, error
 	var hidden map[string]int
 	if f.Group == "" {
 		var err error
-		if hidden, err = c.HiddenGroups(ctx); err != nil {
+		if hidden, err = c.hiddenGroups(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -231,15 +231,6 @@ func timesOf(count, sumMs, maxMs uint64, classes []protocol.TimeClass) Times {
 
 func durationOf(ms uint64) time.Duration {
 	return time.Duration(min(ms, math.MaxInt64/uint64(time.Millisecond))) * time.Millisecond
-}
-
-// GroupDemand returns how many handlers a group could keep busy now, like the metric leasemq_group_demand.
-//
-// Errors: ErrGroupNotFound.
-func (c *Client) GroupDemand(ctx context.Context, group string) (handlers uint64, err error) {
-	var a protocol.ShowDemandAnswer
-	err = c.admin(ctx, protocol.OpShowDemand, protocol.CheckName("group", group), &protocol.NameRequest{Name: group}, &a)
-	return a.Handlers, err
 }
 
 // MeasureGroup returns a group's job times, attempt outcomes and heartbeat delays since the broker started.

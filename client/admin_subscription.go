@@ -71,7 +71,7 @@ type SubscribeOptions struct {
 }
 
 // Subscribe binds a group to a topic before the group's first pop. From then on the group's backlog is reported, the
-// broker keeps its messages for as long as GroupOptions.Hold says, and ResetGroup, SetFilter and CancelMessage work on
+// broker keeps its messages for as long as GroupOptions.Hold says, and ResetGroup, SetFilter and CancelJob work on
 // it. The group starts where GroupOptions.From says.
 //
 // Binding fixes the start and the filter, as a first pop does: a consumer's Start is ignored afterwards, and a consumer
@@ -89,8 +89,8 @@ func (c *Client) Subscribe(ctx context.Context, group, topic string, o Subscribe
 	return a.Created, nil
 }
 
-// Subscriptions returns the sorted names of the topics that a group is bound to, by Subscribe or by a pop. MatchFilter
-// reports the tag filter on each. The list is empty if the user may not look at the group.
+// Subscriptions returns the sorted names of the topics that a group is bound to, by Subscribe or by a pop. The list
+// is empty if the user may not look at the group.
 //
 // Errors: ErrGroupNotFound.
 func (c *Client) Subscriptions(ctx context.Context, group string) (topics []string, err error) {
@@ -132,12 +132,12 @@ func (c *Client) SetFilter(ctx context.Context, group, topic string, o FilterOpt
 	return &FilterChange{a.Changed, a.Skipped, a.Waiting}, nil
 }
 
-// MatchFilter returns those of the given tags that are in a group's filter on a topic, and the total number of tags in
+// matchFilter returns those of the given tags that are in a group's filter on a topic, and the total number of tags in
 // the filter. A total of 0 means that the group gets every message. The broker cannot list the tags, because it stores
 // only their hashes.
 //
 // Errors: those of SetFilter.
-func (c *Client) MatchFilter(ctx context.Context, group, topic string, tags ...string) (matched []string, all int, err error) {
+func (c *Client) matchFilter(ctx context.Context, group, topic string, tags ...string) (matched []string, all int, err error) {
 	for {
 		r := protocol.SetFilterRequest{Group: group, Topic: topic, Tags: tags[:min(len(tags), protocol.MaxFilterTags)], DryRun: true}
 		var a protocol.SetFilterAnswer

@@ -20,13 +20,13 @@ func TestAdminCalls(t *testing.T) {
 		}
 		ctx := t.Context()
 		var create protocol.CreateTopicRequest
-		call(protocol.OpCreateTopic, &create, nil, func() error { return c.CreateTopic(ctx, "t", 4) })
+		call(protocol.OpCreateTopic, &create, nil, func() error { return c.CreateTopicWith(ctx, "t", TopicOptions{Queues: 4}) })
 		var update protocol.UpdateTopicRequest
 		call(protocol.OpUpdateTopic, &update, nil, func() error { return c.UpdateTopicWith(ctx, "%DLQ%g", TopicOptions{Queues: 8}) })
 		var name protocol.NameRequest
 		call(protocol.OpDeleteTopic, &name, nil, func() error { return c.DeleteTopic(ctx, "t") })
 		var group protocol.GroupRequest
-		call(protocol.OpCreateGroup, &group, nil, func() error { return c.CreateGroup(ctx, "g", GroupRules{MaxRenewals: 5}) })
+		call(protocol.OpCreateGroup, &group, nil, func() error { return c.CreateGroupWith(ctx, "g", GroupOptions{MaxRenewals: 5}) })
 		call(protocol.OpPurgeTopic, &name, nil, func() error { return c.PurgeTopic(ctx, "p") })
 		if name.Name != "p" || create.UniqueKeyMs != 0 || update.UniqueKeyMs != 0 {
 			t.Errorf("got %+v, %+v, %+v", name, create, update)
@@ -45,7 +45,7 @@ func TestAdminCalls(t *testing.T) {
 			update != (protocol.UpdateTopicRequest{Name: "u", UniqueKeyMs: 60_000}) {
 			t.Errorf("got %+v, %+v", create, update)
 		}
-		call(protocol.OpUpdateGroup, &group, nil, func() error { return c.UpdateGroup(ctx, "g", GroupRules{MaxExpiries: 2}) })
+		call(protocol.OpUpdateGroup, &group, nil, func() error { return c.UpdateGroupWith(ctx, "g", GroupOptions{MaxExpiries: 2}) })
 		call(protocol.OpDeleteGroup, &name, nil, func() error { return c.DeleteGroup(ctx, "g") })
 		call(protocol.OpListTopics, nil, &protocol.ListTopicsAnswer{Topics: []TopicInfo{{Name: "t"}}}, func() error {
 			topics, err := c.ListTopics(ctx)
@@ -80,17 +80,17 @@ func TestAdminCalls(t *testing.T) {
 			}
 			return err
 		})
-		for _, err := range []error{c.CreateTopic(ctx, "a b", 1), c.CreateTopic(ctx, "t", 0), c.UpdateTopicWith(ctx, "t", TopicOptions{Queues: 70_000}),
+		for _, err := range []error{c.CreateTopicWith(ctx, "a b", TopicOptions{Queues: 1}), c.CreateTopicWith(ctx, "t", TopicOptions{Queues: 0}), c.UpdateTopicWith(ctx, "t", TopicOptions{Queues: 70_000}),
 			c.UpdateTopicWith(ctx, "t", TopicOptions{Queues: -1}), c.UpdateTopicWith(ctx, "t", TopicOptions{}),
 			c.CreateTopicWith(ctx, "t", TopicOptions{UniqueKeyFor: time.Hour}), c.PurgeTopic(ctx, "a b"),
 			c.CreateTopicWith(ctx, "t", TopicOptions{Queues: 1, UniqueKeyFor: 31 * 24 * time.Hour}),
 			c.UpdateTopicWith(ctx, "t", TopicOptions{UniqueKeyFor: time.Microsecond}),
 			c.UpdateTopicWith(ctx, "t", TopicOptions{UniqueKeyFor: -time.Second}),
-			c.DeleteTopic(ctx, ""), c.CreateGroup(ctx, "%g", GroupRules{}), c.DeleteGroup(ctx, "")} {
+			c.DeleteTopic(ctx, ""), c.CreateGroupWith(ctx, "%g", GroupOptions{}), c.DeleteGroup(ctx, "")} {
 			wantErr(t, err, ErrInvalid)
 		}
 		p.quiet()
-		wait := going(func() error { return c.CreateTopic(ctx, "t", 1) })
+		wait := going(func() error { return c.CreateTopicWith(ctx, "t", TopicOptions{Queues: 1}) })
 		p.refuse(p.expect(protocol.OpCreateTopic, nil), protocol.TopicExists, "t")
 		var status *StatusError
 		if err := wait(); !asStatus(err, &status) || status.Status != protocol.TopicExists {

@@ -71,14 +71,8 @@ func (o *TopicOptions) rules() (list []protocol.TopicRuleValue) {
 	return list
 }
 
-// CreateTopic creates a topic with the given number of queues. Use one queue if all messages must be delivered in the
-// order in which they were sent. If the name is taken, the error matches ErrExists.
-func (c *Client) CreateTopic(ctx context.Context, name string, queues int) error {
-	return c.CreateTopicWith(ctx, name, TopicOptions{Queues: queues})
-}
-
-// CreateTopicWith is like CreateTopic, but takes all settings. A zero UniqueKeyFor means 10 min, unless UniqueUntil
-// changes that default.
+// CreateTopicWith creates a topic. The zero TopicOptions give the defaults. Use one queue if all messages must be delivered
+// in the order in which they were sent. If the name is taken, the error matches ErrExists.
 func (c *Client) CreateTopicWith(ctx context.Context, name string, o TopicOptions) error {
 	queues, uniqueKeyMs, err := o.wire(protocol.OpCreateTopic, 1)
 	if err != nil {
@@ -111,40 +105,6 @@ func (c *Client) putTopic(ctx context.Context, r *protocol.PutTopicRequest, o *T
 	return c.admin(ctx, protocol.OpPutTopic, r.Validate(), r, nil)
 }
 
-// UniqueRule says how long a message with a tag holds its Message.UniqueKey. It has these fields:
-//
-//	Until    UniqueUntil  that of package protocol
-//	ForMs    uint32       the window; 0 means the topic's time with the rule window, and otherwise no limit
-//	Tag      string
-//	Declared bool         a worker has stored the rule for one of its tasks
-type UniqueRule = protocol.UniqueRule
-
-// UniqueRules holds a topic's own rule in Topic, and those of its tags in Rules. Its method Of returns the rule for a tag.
-type UniqueRules = protocol.ListUniqueRulesAnswer
-
-// UniqueRules returns the rules for the unique keys of a topic. The error matches ErrUnsupported if the broker, or any node
-// of its cluster, is older than 0.11.
-func (c *Client) UniqueRules(ctx context.Context, topic string) (rules UniqueRules, err error) {
-	err = c.admin(ctx, protocol.OpListUniqueRules, protocol.CheckExistingName("topic", topic), &protocol.NameRequest{Name: topic}, &rules)
-	return rules, err
-}
-
-// SetUniqueRules stores rules for some tags of a topic, and removes those of the tags in removed. Workers do this for their
-// tasks when they start. It needs the right to manage the topic, and has the errors of UniqueRules.
-func (c *Client) SetUniqueRules(ctx context.Context, topic string, rules []UniqueRule, removed ...string) error {
-	for len(rules)+len(removed) > 0 {
-		r := protocol.PutUniqueRulesRequest{Topic: topic, Removed: removed[:min(len(removed), protocol.MaxPutUniqueRules)]}
-		if len(removed) == 0 { // removals go first, because they make room
-			r.Rules = rules[:min(len(rules), protocol.MaxPutUniqueRules)]
-		}
-		if err := c.admin(ctx, protocol.OpPutUniqueRules, r.Validate(), &r, nil); err != nil {
-			return err
-		}
-		rules, removed = rules[len(r.Rules):], removed[len(r.Removed):]
-	}
-	return nil
-}
-
 // PurgeTopic deletes all current messages of a topic and ends their leases. Running handlers are cancelled with
 // ErrCancelled. The offsets of the queues continue from where they were.
 func (c *Client) PurgeTopic(ctx context.Context, name string) error {
@@ -175,15 +135,6 @@ func (c *Client) ListTopics(ctx context.Context) ([]TopicInfo, error) {
 		return nil, err
 	}
 	return answer.Topics, nil
-}
-
-// KeyQueues returns over how many queues a topic spreads the keys of one priority. It needs the right to send.
-//
-// Errors: ErrTopicNotFound; ErrUnsupported from a broker of version 0.10.
-func (c *Client) KeyQueues(ctx context.Context, topic string) (int, error) {
-	var answer protocol.KeyQueuesAnswer
-	err := c.admin(ctx, protocol.OpShowKeyQueues, protocol.CheckExistingName("topic", topic), &protocol.NameRequest{Name: topic}, &answer)
-	return int(answer.Queues), err
 }
 
 // TopicLimits holds the limits of a topic, and counts what they have deleted since the topic was created.

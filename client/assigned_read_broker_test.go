@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 )
 
 // prefetcher is a consumer of one assigned queue of 2,000 messages. Every second message has the tag "odd".
@@ -98,7 +99,9 @@ func TestStoppingCommandsReachPrefetchedMessages(t *testing.T) {
 	pause := func(ctx context.Context, p *prefetcher) error { return p.admin.PauseGroup(ctx, "group", 5*time.Second) }
 	for name, stop := range map[string]func(context.Context, *prefetcher) error{
 		"pause": pause,
-		"drain": func(ctx context.Context, p *prefetcher) error { return p.admin.PrepareStop(ctx, 5*time.Second) },
+		"drain": func(ctx context.Context, p *prefetcher) error {
+			return plumbing.PrepareStop(ctx, p.admin, 5*time.Second)
+		},
 		"pause while the connection is lost": func(ctx context.Context, p *prefetcher) error {
 			p.line.set(true)
 			err := pause(ctx, p)
@@ -161,7 +164,7 @@ func TestCancelReachesPrefetchedAndRunningMessages(t *testing.T) {
 		withPrefetcher(t, handle, func(t *testing.T, p *prefetcher) {
 			time.Sleep(wait)
 			for _, offset := range []int{300, 21, 1500, 20} {
-				_, err := p.admin.CancelMessage(t.Context(), p.ids[offset], "group")
+				_, err := p.admin.CancelJob(t.Context(), client.JobRef{ID: p.ids[offset], Group: "group"})
 				must(t, err)
 			}
 			time.Sleep(time.Second)

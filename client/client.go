@@ -18,7 +18,6 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/internal/config/certificate"
-	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/system/logline"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -26,6 +25,7 @@ import (
 // Client is a connection to a broker or a cluster. It reconnects automatically and is safe for concurrent use. One
 // Client is enough for a process.
 type Client struct {
+	clientDoor
 	link *link
 
 	mu       sync.Mutex
@@ -215,19 +215,6 @@ func (c *Client) Close() error {
 	c.link.close()
 	c.heart.stop()
 	return c.link.asyncSends.droppedError()
-}
-
-func init() {
-	clienthook.Abort = func(c any) {
-		c.(*Client).link.close()
-		c.(*Client).Close()
-	}
-	clienthook.RoundTrip = func(ctx context.Context, c *Client, op protocol.Opcode, request, answer protocol.Body) error {
-		if answer != nil {
-			return c.link.roundTripAliased(ctx, op, request, answer)
-		}
-		return c.admin(ctx, op, nil, request, nil)
-	}
 }
 
 // leaveTimeout is how long Client.Close waits for the broker to confirm the end of its sessions.

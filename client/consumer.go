@@ -55,11 +55,11 @@ type ConsumerOptions struct {
 	StartAt    time.Time
 	// Tasks lists all tags that the handler can run. The broker exports metrics for them, and tells operators about jobs
 	// and schedules that no worker knows; see Client.Tasks. It does not affect which messages the consumer gets.
-	// task.Mux.Run sets the option, and RunAssigned ignores it.
+	// task.Mux.Work sets the option, and RunAssigned ignores it.
 	Tasks []DeclaredTask
 	// Program is the value of the property leasemq-program in the schedules that the consumer's program puts for its
 	// tasks. The broker deletes such a schedule when Tasks lists its task without one, and no other consumer declares it.
-	// task.Mux.Run sets the option.
+	// task.Mux.Work sets the option.
 	Program string
 
 	// Workers is the number of handlers that run concurrently, at most 4,096. Default: 1.

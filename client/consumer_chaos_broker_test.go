@@ -10,6 +10,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
@@ -144,7 +145,7 @@ func TestConsumersInTrouble(t *testing.T) {
 			const n = 300
 			admin, _ := h.process()
 			defer admin.Close()
-			if err := admin.CreateGroup(t.Context(), "group", client.GroupRules{
+			if err := plumbing.CreateGroup(t.Context(), admin, "group", client.GroupRules{
 				MaxFailures: 255, MaxExpiries: 255, MaxSessionLosses: 255, BackOff: protocol.BackOffFixed, BackOffMinMs: 1000,
 			}); err != nil {
 				t.Fatal(err)

@@ -40,7 +40,7 @@ func TestNothingWaitsBehindALongJob(t *testing.T) {
 		}
 		sender, _ := h.process()
 		defer sender.Close()
-		if err := sender.CreateTopic(t.Context(), "jobs", 2); err != nil {
+		if err := sender.CreateTopicWith(t.Context(), "jobs", client.TopicOptions{Queues: 2}); err != nil {
 			t.Fatal(err)
 		}
 		var consumers []*running
@@ -142,7 +142,7 @@ func TestOneWorkerKeepsTheOrder(t *testing.T) {
 				const n = 2000
 				c, _ := h.process()
 				defer c.Close()
-				if err := c.CreateTopic(t.Context(), "jobs", 1); err != nil {
+				if err := c.CreateTopicWith(t.Context(), "jobs", client.TopicOptions{Queues: 1}); err != nil {
 					t.Fatal(err)
 				}
 				lengths := make([]time.Duration, n)
@@ -183,7 +183,7 @@ func TestNothingIsTakenAheadWhileAllWorkersHang(t *testing.T) {
 		const n = 300
 		c, _ := h.process()
 		defer c.Close()
-		if err := c.CreateTopic(t.Context(), "jobs", 1); err != nil {
+		if err := c.CreateTopicWith(t.Context(), "jobs", client.TopicOptions{Queues: 1}); err != nil {
 			t.Fatal(err)
 		}
 		h.sendFrom(c, "jobs", 0, n)
@@ -208,7 +208,7 @@ func TestPostponedJobsStarveNoNewOnes(t *testing.T) {
 	inHouse(t, func(t *testing.T, h *house) {
 		c, _ := h.process()
 		defer c.Close()
-		if err := c.CreateTopic(t.Context(), "jobs", 1); err != nil {
+		if err := c.CreateTopicWith(t.Context(), "jobs", client.TopicOptions{Queues: 1}); err != nil {
 			t.Fatal(err)
 		}
 		h.send(c, "jobs", 400)

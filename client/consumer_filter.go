@@ -27,7 +27,7 @@ func (c *Client) checkFilter(ctx context.Context, group, topic string, tags []st
 		return nil
 	}
 	distinct := slices.Compact(slices.Sorted(slices.Values(tags)))
-	matched, all, err := c.MatchFilter(ctx, group, topic, distinct...)
+	matched, all, err := c.matchFilter(ctx, group, topic, distinct...)
 	switch {
 	case errors.Is(err, ErrGroupNotFound), errors.Is(err, ErrTopicNotFound): // the first pop sets the filter
 	case errors.Is(err, ErrInvalid), errors.Is(err, ErrNotAllowed): // the request that follows says why

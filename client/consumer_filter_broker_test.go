@@ -31,7 +31,7 @@ func TestAStartingConsumerWaitsUntilTheFilterHasItsTags(t *testing.T) {
 				send := func(tag string) {
 					must(c.Producer(client.ProducerOptions{}).Send(t.Context(), &client.Message{Topic: "orders", Tag: tag}))
 				}
-				must(nil, errors.Join(c.CreateTopic(t.Context(), "orders", 1), c.CreateGroupWith(t.Context(), "billing", client.GroupOptions{Assigned: assigned})))
+				must(nil, errors.Join(c.CreateTopicWith(t.Context(), "orders", client.TopicOptions{Queues: 1}), c.CreateGroupWith(t.Context(), "billing", client.GroupOptions{Assigned: assigned})))
 				must(c.Subscribe(t.Context(), "billing", "orders", client.SubscribeOptions{Tags: []string{"paid"}}))
 				send("refund")
 				send("paid")

@@ -28,7 +28,7 @@ func (h *house) runConsumer(c *client.Client, o client.ConsumerOptions, handle c
 
 func (h *house) createJobs(c *client.Client, g client.GroupOptions) {
 	ctx := h.t.Context()
-	if err := errors.Join(c.CreateTopic(ctx, "jobs", 1), c.CreateGroupWith(ctx, "g", g)); err != nil {
+	if err := errors.Join(c.CreateTopicWith(ctx, "jobs", client.TopicOptions{Queues: 1}), c.CreateGroupWith(ctx, "g", g)); err != nil {
 		h.t.Fatal(err)
 	}
 }
@@ -149,7 +149,7 @@ func TestAckOfACancelledJobIsNotReportedAsAccepted(t *testing.T) {
 		id := <-started
 		line.set(true)
 		time.Sleep(100 * time.Millisecond)
-		_, err := operator.CancelMessage(t.Context(), id, "g")
+		_, err := operator.CancelJob(t.Context(), client.JobRef{ID: id, Group: "g"})
 		close(finish)
 		time.Sleep(time.Minute)
 		line.set(false)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 )
 
@@ -38,7 +39,7 @@ func TestJobThatOutlivesItsLease(t *testing.T) {
 			inHouse(t, func(t *testing.T, h *house) {
 				c, _ := h.process()
 				defer c.Close()
-				if err := c.CreateGroup(t.Context(), "group", x.rules); err != nil {
+				if err := plumbing.CreateGroup(t.Context(), c, "group", x.rules); err != nil {
 					t.Fatal(err)
 				}
 				h.send(c, "jobs", 1)
@@ -84,7 +85,7 @@ func TestPrefetchIsNoLongerThanLeasesLast(t *testing.T) {
 				const n = 40
 				c, _ := h.process()
 				defer c.Close()
-				if err := c.CreateGroup(t.Context(), "group", x.rules); err != nil {
+				if err := plumbing.CreateGroup(t.Context(), c, "group", x.rules); err != nil {
 					t.Fatal(err)
 				}
 				h.send(c, "jobs", n)
@@ -116,7 +117,7 @@ func TestDeafHandlerThatOutlivesItsLease(t *testing.T) {
 	inHouse(t, func(t *testing.T, h *house) {
 		c, _ := h.process()
 		defer c.Close()
-		if err := c.CreateGroup(t.Context(), "group", client.GroupRules{InvisibleMs: 500, MaxTotalMs: 1000}); err != nil {
+		if err := plumbing.CreateGroup(t.Context(), c, "group", client.GroupRules{InvisibleMs: 500, MaxTotalMs: 1000}); err != nil {
 			t.Fatal(err)
 		}
 		h.send(c, "jobs", 1)

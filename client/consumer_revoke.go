@@ -95,7 +95,7 @@ func (r *consumerRun) jobOf(m *protocol.Cancelled) *job {
 	return nil
 }
 
-// wasCancelled reports whether the message of j was cancelled with Client.CancelMessage.
+// wasCancelled reports whether the message of j was cancelled with Client.CancelJob.
 func (j *job) wasCancelled() bool { return errors.Is(j.lost, ErrCancelled) }
 
 // freeKey tells the broker that no handler runs on j any more, if its lease was revoked in a group with key rules. The

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/lease"
@@ -57,7 +58,7 @@ func TestConsumerOfAMissingTopic(t *testing.T) {
 		c, _ := h.process()
 		defer c.Close()
 		h.send(c, "orders", 1)
-		if err := c.CreateGroup(t.Context(), "billing", client.GroupRules{}); err != nil {
+		if err := c.CreateGroupWith(t.Context(), "billing", client.GroupOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		for _, x := range []struct {
@@ -295,7 +296,7 @@ func TestAConsumerCreatesItsGroupForJobsAndAppliesItsOrderOnce(t *testing.T) {
 			defer cancel()
 			o := client.ConsumerOptions{Create: true, Ordered: ordered, Logger: slog.New(slog.DiscardHandler)}
 			err := c.Consumer("billing", "orders", o).Run(ctx, func(context.Context, *client.Delivery) error { return nil })
-			rules, rulesErr := c.GroupRules(t.Context(), "billing")
+			rules, rulesErr := clienthook.Of(c).GroupRules(t.Context(), "billing")
 			if err := errors.Join(err, rulesErr); err != nil {
 				t.Fatal(err)
 			}
@@ -307,7 +308,7 @@ func TestAConsumerCreatesItsGroupForJobsAndAppliesItsOrderOnce(t *testing.T) {
 		if !run(true).Ordered {
 			t.Error("the existing group has not become ordered")
 		}
-		if err := c.UpdateGroup(t.Context(), "billing", client.GroupRules{Unordered: true}); err != nil {
+		if err := c.UpdateGroupWith(t.Context(), "billing", client.GroupOptions{Unordered: true}); err != nil {
 			t.Fatal(err)
 		}
 		if run(true).Ordered {

@@ -116,7 +116,7 @@ func (w *work) idleTime(now time.Time) (idle time.Duration, note string) {
 	return min(now.Sub(at), now.Sub(w.began)-time.Duration(w.activeAfter.Load())), note
 }
 
-// stallsAt implements clienthook.StallsAt.
+// stallsAt implements deliveryInternals.StallsAt.
 func (d *Delivery) stallsAt(since time.Time) time.Time {
 	if d.run == nil { // in a test without a broker
 		return since.Add(time.Duration(protocol.GroupRules{}.WithLaterDefaults().StalledMs) * time.Millisecond)

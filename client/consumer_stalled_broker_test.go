@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 )
 
 // A consumer whose handler is stuck is found out, though its leases are renewed all the time. One that tells of its
@@ -59,7 +60,7 @@ func TestStalledConsumer(t *testing.T) {
 		})
 		look := func(stuck bool) {
 			t.Helper()
-			counts, err := operator.StalledConsumers(t.Context())
+			counts, err := plumbing.StalledConsumers(t.Context(), operator)
 			must(err)
 			for s, err := range operator.Sessions(t.Context(), "") {
 				must(err)
@@ -157,7 +158,7 @@ func TestStalledConsumerIsReleased(t *testing.T) {
 // The broker reports the releases of a stalled consumer one by one, and the first may be that of a prefetched message.
 func TestABusyConsumerDoesNotPrefetchAReleasedMessageAgain(t *testing.T) {
 	withClient(t, func(t *testing.T, h *house, c *client.Client) {
-		if err := c.CreateGroup(t.Context(), "g", client.GroupRules{}); err != nil {
+		if err := c.CreateGroupWith(t.Context(), "g", client.GroupOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		sendJob(t, c, client.Message{})
@@ -207,7 +208,7 @@ func withBusyWorker(t *testing.T, g client.GroupOptions, o client.ConsumerOption
 		operator, _ := h.process()
 		defer operator.Close()
 		g.Stalled, g.Invisible = time.Minute, time.Hour
-		err := errors.Join(c.CreateTopic(t.Context(), "jobs", 1), c.CreateGroupWith(t.Context(), "g", g))
+		err := errors.Join(c.CreateTopicWith(t.Context(), "jobs", client.TopicOptions{Queues: 1}), c.CreateGroupWith(t.Context(), "g", g))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -332,7 +333,7 @@ func TestHungHandlerMarksABusyMemberOfAnAssignedGroup(t *testing.T) {
 		defer c.Close()
 		ctx, stop := context.WithCancel(t.Context())
 		rules := client.GroupOptions{Assigned: true, Stalled: time.Minute}
-		if err := errors.Join(c.CreateTopic(ctx, "jobs", 2), c.CreateGroupWith(ctx, "g", rules)); err != nil {
+		if err := errors.Join(c.CreateTopicWith(ctx, "jobs", client.TopicOptions{Queues: 2}), c.CreateGroupWith(ctx, "g", rules)); err != nil {
 			t.Fatal(err)
 		}
 		h.send(c, "jobs", 1) // each batch goes to the next queue

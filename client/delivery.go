@@ -28,6 +28,7 @@ const (
 // To test a handler, get a Delivery from the package clienttest. The methods of a literal Delivery also work. It has an
 // empty body, and a lease that never ends.
 type Delivery struct {
+	deliveryDoor
 	StoredMessage
 
 	Attempt int    // number of deliveries to the group, including this one
@@ -40,12 +41,9 @@ type Delivery struct {
 	// Checkpoint is the data that an earlier attempt stored with SaveCheckpoint, if any.
 	Checkpoint []byte
 
-	// HasSteps says that an earlier attempt has saved steps, so code without steps must not run the job. MayHaveSteps says
-	// that the broker admits steps for it. Package step checks both.
-	HasSteps, MayHaveSteps bool
-	// HasStepRecovery says that the broker can store failures of steps and waits for repeated signals. NeedsStepRecovery
-	// says that the job has such steps, or was retried from a step, so code that does not know them must not run it.
-	HasStepRecovery, NeedsStepRecovery bool
+	// HasSteps says that an earlier attempt has saved steps, so code without steps must not run the job.
+	HasSteps    bool
+	stepSupport clienthook.StepSupport
 
 	session *Session
 	run     *consumerRun          // set by Consumer.Run before the handler gets the message
@@ -237,11 +235,6 @@ func (d *Delivery) IsLastAttempt() bool {
 	return d.noRetriesLeft() || d.reachesGroupLimit()
 }
 
-func init() {
-	clienthook.IsLastAttemptWith, clienthook.IsShuttingDown = (*Delivery).isLastAttemptWith, (*Delivery).isShuttingDown
-	clienthook.FollowStepRetries, clienthook.StallsAt = (*Delivery).followStepRetries, (*Delivery).stallsAt
-}
-
 func (d *Delivery) isLastAttemptWith(retries int) bool {
 	return d.failures() >= retries || d.reachesGroupLimit()
 }
@@ -295,7 +288,7 @@ func (s *Session) maxFailures(maxAge time.Duration) int {
 func (s *Session) askForMaxFailures() {
 	ctx, cancel := context.WithTimeout(s.ctx, time.Second)
 	defer cancel()
-	rules, err := s.client.GroupRules(ctx, s.group)
+	rules, err := s.client.groupRules(ctx, s.group)
 
 	l := &s.failureLimit
 	l.mu.Lock()

@@ -36,7 +36,7 @@ type offlineLease struct {
 // offlineSteps keeps the steps of a job in memory.
 type offlineSteps interface {
 	List(name string) JobSteps
-	Change([]StepChange) (results []protocol.StepResult, full bool, err error)
+	Change([]stepChange) (results []protocol.StepResult, full bool, err error)
 }
 
 func (l *offlineLease) groupName() string {
@@ -104,8 +104,8 @@ func offlineLink() *link {
 }
 
 func deliverOffline(payload []byte, group string, earlier []Attempt, steps any) *Delivery {
-	d := &Delivery{offline: &offlineLease{group: group, earlier: earlier, steps: steps.(offlineSteps)}, MayHaveSteps: true}
-	d.HasStepRecovery = true
+	d := &Delivery{offline: &offlineLease{group: group, earlier: earlier, steps: steps.(offlineSteps)}}
+	d.stepSupport = clienthook.StepSupport{Admitted: true, HasRecovery: true}
 	var v codec.View
 	d.err = v.Parse(payload)
 	d.contents.set(payload, &v)
@@ -176,7 +176,7 @@ func offlineDeadline() time.Time {
 }
 
 // changeStepsOffline refuses what a client with the default limits would refuse.
-func (d *Delivery) changeStepsOffline(changes []StepChange) (results []protocol.StepResult, full bool, err error) {
+func (d *Delivery) changeStepsOffline(changes []stepChange) (results []protocol.StepResult, full bool, err error) {
 	if _, err = (&Client{link: offlineLink()}).stepEntries(d, changes); err != nil {
 		return nil, false, err
 	}

@@ -60,7 +60,7 @@ func TestManyStreamsEndNoRealtimeSession(t *testing.T) {
 	for i := range tokens {
 		fmt.Fprint(&want, "token ", i)
 	}
-	mustSucceed(t, web.CreateTopic(t.Context(), "jobs", 8))
+	mustSucceed(t, web.CreateTopicWith(t.Context(), "jobs", client.TopicOptions{Queues: 8}))
 	mustSucceed(t, web.CreateGroupWith(t.Context(), "group", client.GroupOptions{Heartbeat: time.Second, SessionTimeout: 3 * time.Second}))
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()

@@ -23,9 +23,9 @@ type reply struct {
 	result   []byte // the data, or why it was discarded; replaced, but never changed
 	output   []byte // only grows
 	produced int    // the length of output, plus the bytes that Emit has refused
-	forced   error  // see Delivery.ForceOutcome
+	forced   error  // see Delivery.forceOutcome
 
-	stepRetries func() (n int, ok bool) // see clienthook.FollowStepRetries
+	stepRetries func() (n int, ok bool) // see deliveryInternals.FollowStepRetries
 }
 
 // ensureReply returns the reply of d, and creates it if necessary.
@@ -51,7 +51,7 @@ func (d *Delivery) SetResult(data []byte) error {
 	}
 	if most := d.resultLimit(); len(data) > most {
 		reason := fmt.Sprintf("the result has %d bytes, but the limit is %d: store it elsewhere and return its name", len(data), most)
-		d.DiscardResult(reason)
+		d.discardResult(reason)
 		d.logger().Warn("a job is acked if it succeeds, but its result is discarded", "topic", d.Topic, "message", d.ID, "error", reason)
 		return nil
 	}
@@ -59,10 +59,10 @@ func (d *Delivery) SetResult(data []byte) error {
 	return nil
 }
 
-// DiscardResult reports that the handler has a result that it cannot deliver, for example because it cannot be encoded.
-// If the message is acked, waiters get ErrResultLost with the first 255 bytes of reason. DiscardResult replaces the
+// discardResult reports that the handler has a result that it cannot deliver, for example because it cannot be encoded.
+// If the message is acked, waiters get ErrResultLost with the first 255 bytes of reason. It replaces the
 // result of an earlier SetResult.
-func (d *Delivery) DiscardResult(reason string) {
+func (d *Delivery) discardResult(reason string) {
 	d.ensureReply().setResult(protocol.ResultLost, []byte(reasonText(reason)))
 }
 

@@ -104,11 +104,11 @@ func (c *Client) ListSteps(ctx context.Context, o StepsOptions) (JobSteps, error
 	})
 }
 
-// ListSteps is Client.ListSteps for the holder of a job. name is as in StepsOptions. The list omits failures
+// listSteps is Client.ListSteps for the holder of a job. name is as in StepsOptions. The list omits failures
 // that are not final, and may omit repeated signals that no wait has read.
 //
 // Errors: those of SaveCheckpoint; ErrTooLarge if the results of its children have filled the job far beyond its limit.
-func (d *Delivery) ListSteps(ctx context.Context, name string) (JobSteps, error) {
+func (d *Delivery) listSteps(ctx context.Context, name string) (JobSteps, error) {
 	if d.turn == nil && d.session == nil {
 		return d.offline.listSteps(name), nil
 	}
@@ -171,19 +171,7 @@ func stepOf(x *protocol.StepRow) Step {
 	return s
 }
 
-// StepChange is one operation of Delivery.ChangeSteps. protocol.StepOp says which fields it uses.
-type StepChange struct {
-	Op        protocol.StepOp
-	Name, Key string
-	Duration  time.Duration // rounded up to milliseconds
-	Value     []byte
-	Child     *Message // without a delay, a unique key or a queue
-	// InheritPriority gives Child the job's priority instead of the normal one, unless it has an order key or its topic has
-	// no priorities.
-	InheritPriority bool
-}
-
-// ChangeSteps changes the steps of the job, and returns their states. full is as in JobSteps. The changes are applied in
+// changeSteps changes the steps of the job, and returns their states. full is as in JobSteps. The changes are applied in
 // order, and are as durable as an ack. After an error, some of them may have taken effect, and all are safe to repeat. A
 // child's topic is created if the user may do that.
 //
@@ -191,7 +179,7 @@ type StepChange struct {
 // protocol.RestoreFailures makes Delivery.Failures count again.
 //
 // Errors: those of SaveCheckpoint and of Producer.Send.
-func (d *Delivery) ChangeSteps(ctx context.Context, changes []StepChange) (results []protocol.StepResult, full bool, err error) {
+func (d *Delivery) changeSteps(ctx context.Context, changes []stepChange) (results []protocol.StepResult, full bool, err error) {
 	if d.turn == nil && d.session == nil {
 		return d.changeStepsOffline(changes)
 	}
@@ -231,7 +219,7 @@ func (d *Delivery) ChangeSteps(ctx context.Context, changes []StepChange) (resul
 
 // noteSteps follows the broker in resetting the job's failures. It cannot rely on protocol.StepResult.Added, because
 // that is false if the request had to be repeated.
-func (d *Delivery) noteSteps(changes []StepChange) {
+func (d *Delivery) noteSteps(changes []stepChange) {
 	for _, x := range changes {
 		if x.Op.AddsStep() || x.Op == protocol.RestoreFailures {
 			d.hasNewStep.Store(x.Op.AddsStep())
@@ -248,7 +236,7 @@ func (d *Delivery) heldForSteps(op protocol.Opcode) (*Delivery, error) {
 	return held, held.session.Err()
 }
 
-func (c *Client) stepEntries(d *Delivery, changes []StepChange) ([]protocol.StepEntry, error) {
+func (c *Client) stepEntries(d *Delivery, changes []stepChange) ([]protocol.StepEntry, error) {
 	entries := make([]protocol.StepEntry, len(changes))
 	var encoder *Producer
 	for i, x := range changes {
@@ -296,10 +284,10 @@ func (p *Producer) encodeChild(m *Message) ([]byte, error) {
 	return payload, nil
 }
 
-// ForceOutcome makes a Consumer treat this attempt as if its handler had returned err, whatever it does return. It is for
+// forceOutcome makes a Consumer treat this attempt as if its handler had returned err, whatever it does return. It is for
 // libraries whose errors a handler or middleware must not be able to swallow. Only the first call counts, and err must not
 // be nil.
-func (d *Delivery) ForceOutcome(err error) {
+func (d *Delivery) forceOutcome(err error) {
 	r := d.ensureReply()
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -308,7 +296,7 @@ func (d *Delivery) ForceOutcome(err error) {
 	}
 }
 
-// forcedOutcome returns the error of ForceOutcome, or nil.
+// forcedOutcome returns the error of forceOutcome, or nil.
 func (d *Delivery) forcedOutcome() error {
 	r := d.reply.Load()
 	if r == nil {

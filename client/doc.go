@@ -103,10 +103,9 @@
 //
 // # Find and change jobs
 //
-//   - One job: [Client.FindMessage] returns its [MessageStatus], and [Client.ShowAttempts] its [AttemptHistory].
-//     [Client.CancelMessage] cancels it.
+//   - One job: [Client.FindJob] returns its [MessageStatus], and [Client.ShowAttempts] its [AttemptHistory].
 //   - Stored messages: [Client.Peek] reads them without a lease.
-//   - Delayed: [Client.ListDelayed] lists them. [Client.Reschedule] and [Client.Recall] take a [DelayedID].
+//   - Delayed: [Client.ListDelayed] lists them. [Client.Reschedule] and [Producer.Recall] take a [DelayedID].
 //   - Leased: [Client.Leases] lists each [Lease], and [Client.ReleaseLease] ends one.
 //   - Suspended: [Client.SuspendedJobs] lists them, [Client.ListSteps] shows each [Step], and [Client.Signal] sends a signal.
 //   - Retrying: [Client.RetryingJobs] lists them, and [Client.RetryNow] ends their wait.
@@ -122,7 +121,7 @@
 //   - What a group reads: [Client.Subscribe], [Client.SetFilter], and [Client.ResetGroup] to a [Position].
 //   - Recurring messages: [Client.PutSchedule] stores a [Schedule].
 //   - Users: [Client.AddUser], [Client.SetRights] and [Client.SetLimits]. [Client.Actions] lists who changed what.
-//   - Clusters and backups: [Client.Cluster], [Client.TransferLead] and [Client.BeginBackup].
+//   - Clusters: [Client.Cluster] and [Client.TransferLead].
 //
 // # Errors
 //
@@ -140,7 +139,7 @@
 // # Types by purpose
 //
 //   - Connections: [Client], [Options], [Login], [TLSError], [StatusError].
-//   - Messages: [Message], [MessageID], [Property], [Priority], [UniqueUntil], [UniqueRule], [UniqueRules], [StoredMessage].
+//   - Messages: [Message], [MessageID], [Property], [Priority], [UniqueUntil], [StoredMessage].
 //   - Sending: [Producer], [ProducerOptions], [Compression], [SendResult], [EncodedBatch], [Shards], [ShardedProducer].
 //   - Workers: [Handler], [BatchHandler], [Delivery], [WorkOption], [Consumer], [ConsumerOptions], [ConsumerStats],
 //     [DeclaredTask], [HungError], [HungHandler].
@@ -150,7 +149,7 @@
 //   - Assigned queues: [AssignedOptions], [JoinOptions], [Share], [OwnedQueue], [PullOptions], [Pulled], [QueueOffset],
 //     [CommitResult].
 //   - Results and output: [JobRef], [JobEnd], [Ending], [Chunk], [OutputPosition], [JobView], [JobHoldup].
-//   - Steps: [Step], [StepKind], [StepState], [JobSteps], [StepsOptions], [StepChange], [SuspendedJob],
+//   - Steps: [Step], [StepKind], [StepState], [JobSteps], [StepsOptions], [SuspendedJob],
 //     [SuspendedQuery].
 //   - The state of one job: [MessageStatus], [MessageState], [JobStatus], [JobState], [AttemptHistory], [Attempt],
 //     [AttemptEnd], [Peeked].
@@ -171,7 +170,7 @@
 //   - Metrics of tasks: [TaskQuery], [TaskList], [TaskInfo], [TaskJobs], [TaskAttempts], [TaskMinute], [TaskTimes],
 //     [DoneJob].
 //   - Users: [User], [UserRight], [UserLimit], [Action], [ActionFilter].
-//   - Clusters and backups: [ClusterStatus], [Member], [Backup].
+//   - Clusters: [ClusterStatus], [Member].
 //
 // All types are safe for concurrent use, unless their documentation says otherwise.
 //

@@ -12,7 +12,7 @@ import (
 func TestATakenNameMatchesErrExists(t *testing.T) {
 	ctx, c := t.Context(), brokertest.Start(t)
 	for name, create := range map[string]func() error{
-		"topic":            func() error { return c.CreateTopic(ctx, "a", 1) },
+		"topic":            func() error { return c.CreateTopicWith(ctx, "a", client.TopicOptions{Queues: 1}) },
 		"topic with rules": func() error { return c.CreateTopicWith(ctx, "b", client.TopicOptions{Queues: 1, Priorities: true}) },
 		"group":            func() error { return c.CreateGroupWith(ctx, "g", client.GroupOptions{}) },
 	} {

@@ -326,7 +326,7 @@ func ExampleClient_RetryDead() {
 		log.Fatal(err)
 	}
 	defer c.Close()
-	if err := c.CreateGroup(ctx, "billing", client.GroupRules{MaxFailures: 1}); err != nil {
+	if err := c.CreateGroupWith(ctx, "billing", client.GroupOptions{MaxFailures: 1}); err != nil {
 		log.Fatal(err)
 	}
 	if _, err := c.Producer(client.ProducerOptions{Create: true}).Send(ctx, &client.Message{Topic: "orders", Key: "4711"}); err != nil {

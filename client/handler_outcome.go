@@ -57,7 +57,7 @@ func (d *Delivery) Outcome() (Outcome, error) {
 
 // OutcomesOf returns the outcomes that a Consumer derives from err, which a handler returned for n messages. ctx is the
 // handler's context; if it is cancelled, an error may become OutcomeReturned. Until the handler returns, the
-// result also follows Delivery.LimitRetries and ForceOutcome. The function is for wrappers that count or time calls.
+// result also follows Delivery.LimitRetries. The function is for wrappers that count or time calls.
 func OutcomesOf(ctx context.Context, err error, n int) []Outcome {
 	decided := make([]outcome, n)
 	var in handlerInput
@@ -110,7 +110,7 @@ func (d *Delivery) noRetriesLeft() bool {
 }
 
 // applyRetryLimit turns a failure of d into a rejection if Delivery.LimitRetries allows no further attempt.
-// Before that, it applies Delivery.ForceOutcome.
+// Before that, it applies Delivery.forceOutcome.
 func (o *outcome) applyRetryLimit(d *Delivery) {
 	if forced := d.forcedOutcome(); forced != nil && !o.crashed && !errors.Is(o.err, forced) {
 		*o = outcomeOf(forced, nil)

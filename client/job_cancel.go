@@ -10,7 +10,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// ErrCancelled is the cause of a handler's cancellation when its message was cancelled (Client.CancelMessage). The
+// ErrCancelled is the cause of a handler's cancellation when its message was cancelled (Client.CancelJob). The
 // cause also matches ErrLeaseLost. The handler's result is not counted as a failure.
 var ErrCancelled = errors.New("leasemq: the message was cancelled")
 
@@ -26,21 +26,16 @@ type CancelledJob struct {
 	Ending    Ending   // how the job had ended before the call; empty if it was open
 }
 
-// CancelMessage cancels a message in one group, or in all groups that read its topic if group is empty. A message that
+// CancelJob cancels a job in job.Group, or in all groups that read its topic if that is empty. A message that
 // has not started never runs. A running handler is cancelled with ErrCancelled. The result has the message's previous
 // state in each group.
 //
 // A delayed message can be cancelled only for all groups. It is recalled, and the result is nil.
 //
 // Errors: ErrJobEnded, together with the result, if the job had ended in every group without being cancelled;
-// ErrNoGroup if no group reads the topic yet, so that the job will still run; ErrMessageNotFound; ErrTopicNotFound if the named group is not bound to the message's topic (see Subscribe);
+// ErrNoGroup if no group reads the topic yet, so that the job will still run; ErrMessageNotFound, also if the id is that
+// of another topic than job.Topic; ErrTopicNotFound if the named group is not bound to the message's topic (see Subscribe);
 // ErrOutcomeUnknown if the answer was lost; ErrNotAllowed without the right to cancel in the topic or the group.
-func (c *Client) CancelMessage(ctx context.Context, id MessageID, group string) ([]CancelledJob, error) {
-	return c.cancelMessage(ctx, &protocol.CancelRequest{Group: group, MessageID: id})
-}
-
-// CancelJob is like CancelMessage, but names the job as Wait does. If job has both a topic and an id, a message of
-// another topic is ErrMessageNotFound.
 func (c *Client) CancelJob(ctx context.Context, job JobRef) ([]CancelledJob, error) {
 	if job.OutboxKey != "" {
 		return byOutboxKey(ctx, c, job, lookToChangeFor, func(job JobRef) ([]CancelledJob, error) { return c.CancelJob(ctx, job) })
@@ -78,7 +73,7 @@ func (c *Client) cancelMessage(ctx context.Context, r *protocol.CancelRequest) (
 				return nil, invalid(protocol.OpCancel,
 					"the message is still delayed, so it can be cancelled only for all groups")
 			}
-			errs, err := c.Recall(ctx, a.Topic, DelayedID{a.Handle, a.MessageID})
+			errs, err := c.recall(ctx, a.Topic, DelayedID{a.Handle, a.MessageID})
 			if err == nil {
 				err = errs[0]
 			}
@@ -119,7 +114,7 @@ type CancelQuery struct {
 // CancelMessages cancels the open jobs of a group that match q, including suspended ones. Running handlers are
 // cancelled with ErrCancelled. The call leaves dead letters, delayed messages and messages that are sent after it has
 // begun. It proceeds page by page like RetryNow, so a job can start or finish before its turn comes. To prevent that,
-// pause the group first. To cancel the delayed messages too, list them with DelayedPages and pass them to Recall.
+// pause the group first. To cancel the delayed messages too, list them with DelayedPages and pass each to CancelJob.
 //
 // Errors: ErrNotAllowed if the user may not manage the group or look at one of the topics; a StatusError with
 // LIMIT_EXCEEDED if the broker cannot remember more cancelled jobs until consumers catch up; and those of DeadLetters.

@@ -35,7 +35,7 @@ func TestCancelledHandler(t *testing.T) {
 		}()
 		<-running
 		began := time.Now()
-		jobs, err := c.CancelMessage(t.Context(), sent.ID, "")
+		jobs, err := c.CancelJob(t.Context(), client.JobRef{ID: sent.ID})
 		if err != nil || len(jobs) != 1 || jobs[0] != (client.CancelledJob{Group: "g", Was: client.JobRunning, Cancelled: true}) {
 			t.Errorf("%+v, %v", jobs, err)
 		}
@@ -51,7 +51,7 @@ func TestCancelledHandler(t *testing.T) {
 		if err := <-ended; err != nil {
 			t.Error(err)
 		}
-		if jobs, err := c.CancelMessage(t.Context(), sent.ID, "g"); err != nil || jobs[0].Cancelled {
+		if jobs, err := c.CancelJob(t.Context(), client.JobRef{ID: sent.ID, Group: "g"}); err != nil || jobs[0].Cancelled {
 			t.Errorf("the second time: %+v, %v", jobs, err)
 		}
 	})
@@ -66,13 +66,13 @@ func TestCancelDelayed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := c.CancelMessage(t.Context(), sent.ID, "g"); err == nil {
+		if _, err := c.CancelJob(t.Context(), client.JobRef{ID: sent.ID, Group: "g"}); err == nil {
 			t.Error("it was cancelled for one group")
 		}
-		if jobs, err := c.CancelMessage(t.Context(), sent.ID, ""); err != nil || len(jobs) != 0 {
+		if jobs, err := c.CancelJob(t.Context(), client.JobRef{ID: sent.ID}); err != nil || len(jobs) != 0 {
 			t.Errorf("%+v, %v", jobs, err)
 		}
-		if m, err := c.FindMessage(t.Context(), sent.ID); err != nil || m.State != client.MessageTakenBack {
+		if m, err := c.FindJob(t.Context(), client.JobRef{ID: sent.ID}); err != nil || m.State != client.MessageTakenBack {
 			t.Errorf("%+v, %v", m, err)
 		}
 	})
@@ -109,7 +109,7 @@ func TestCancelledJobFreesItsKey(t *testing.T) {
 		}()
 		<-began
 		at := time.Now()
-		if _, err := c.CancelMessage(t.Context(), sent[0].ID, ""); err != nil {
+		if _, err := c.CancelJob(t.Context(), client.JobRef{ID: sent[0].ID}); err != nil {
 			t.Fatal(err)
 		}
 		if next := <-began; next != "1" || time.Since(at) > time.Minute {

@@ -70,7 +70,7 @@ func TestDeadLetterIsCopiedBeforeItIsRemoved(t *testing.T) {
 			return err
 		},
 		"cancel": func(r *rejecter, id client.MessageID) error {
-			_, err := r.CancelMessage(r.t.Context(), id, "")
+			_, err := r.CancelJob(r.t.Context(), client.JobRef{ID: id})
 			return err
 		},
 		"reset": func(r *rejecter, _ client.MessageID) error {

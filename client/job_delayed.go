@@ -108,9 +108,9 @@ func (p *Producer) Recall(ctx context.Context, topic string, id DelayedID) error
 	return errs[0]
 }
 
-// Recall cancels up to 1,024 delayed messages of a topic, and returns a result for each; see Producer.Recall. The batch
+// recall cancels up to 1,024 delayed messages of a topic, and returns a result for each; see Producer.Recall. The batch
 // is not atomic.
-func (c *Client) Recall(ctx context.Context, topic string, ids ...DelayedID) ([]error, error) {
+func (c *Client) recall(ctx context.Context, topic string, ids ...DelayedID) ([]error, error) {
 	return recall(ctx, c.link, topic, ids)
 }
 

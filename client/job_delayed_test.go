@@ -60,7 +60,7 @@ func TestRecallTellsWhatTheBrokerSays(t *testing.T) {
 		c, p := b.client(Options{})
 		ids := []DelayedID{{1, codec.NewMessageID(1, 64)}, {2, codec.NewMessageID(1, 128)}, {3, codec.NewMessageID(1, 192)}, {4, codec.NewMessageID(1, 256)}}
 		wait := going(func() []error {
-			errs, err := c.Recall(t.Context(), "orders", ids...)
+			errs, err := c.recall(t.Context(), "orders", ids...)
 			ok(t, err)
 			return errs
 		})

@@ -5,13 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/leasemq/leasemq/protocol"
 )
 
 // ErrMessageNotFound means that the message never existed, or that no group needs it and retention has deleted it.
-// FindMessageByKey also returns it if the topic has forgotten the key, although the message may still exist.
+// A search by a unique key also returns it if the topic has forgotten the key, although the message may still exist.
 var ErrMessageNotFound = errors.New("leasemq: message not found")
 
 // MessageState describes where a message is, independently of any group.
@@ -141,24 +142,41 @@ type JobStatus struct {
 	CountsUnknown bool
 }
 
-// FindMessage returns a message's position and its state in each group, including the holder and times of a lease.
+// FindJob returns where the message of a job is stored, and its state in each group, including the holder and times of a
+// lease. It is for operators' tools. To learn the state or the result of your own job, call InspectJob. With job.Group, the
+// result has only that group.
 //
-// Errors: ErrMessageNotFound; ErrHandleNotFound, with the status LIMIT_EXCEEDED, if the message may have been delayed
-// and the search would take too long without its DelayedID.
-func (c *Client) FindMessage(ctx context.Context, id MessageID) (*MessageStatus, error) {
-	return c.findMessage(ctx, &protocol.FindMessageRequest{MessageID: id})
+// Errors: ErrMessageNotFound, also if the message has another topic or tag than job asks for; ErrHandleNotFound, with the
+// status LIMIT_EXCEEDED, if the message may have been delayed and the search would take too long without its DelayedID.
+func (c *Client) FindJob(ctx context.Context, job JobRef) (*MessageStatus, error) {
+	if job.OutboxKey != "" {
+		return byOutboxKey(ctx, c, job, 0, func(job JobRef) (*MessageStatus, error) { return c.FindJob(ctx, job) })
+	}
+	if _, err := c.checkTag(ctx, job); err != nil {
+		return nil, err
+	}
+	m, err := c.findJob(ctx, job)
+	switch {
+	case err != nil:
+		return nil, err
+	case job.Topic != "" && m.Topic != job.Topic:
+		return nil, ErrMessageNotFound
+	case job.Group != "":
+		m.Groups = slices.DeleteFunc(m.Groups, func(g JobStatus) bool { return g.Group != job.Group })
+	}
+	return m, nil
 }
 
-// FindDelayed is like FindMessage, but takes the id from SendResult.Delayed or Reschedule. The message may already be
-// due. This id finds a delayed message faster, and for longer, than its message id.
-func (c *Client) FindDelayed(ctx context.Context, id DelayedID) (*MessageStatus, error) {
-	return c.findMessage(ctx, &protocol.FindMessageRequest{MessageID: id.ID, Handle: id.Handle})
-}
-
-// FindMessageByKey is like FindMessage, but finds the message by its topic and unique key. That works while the topic
-// remembers the key; see JobRef.UniqueKey.
-func (c *Client) FindMessageByKey(ctx context.Context, topic, uniqueKey string) (*MessageStatus, error) {
-	return c.findMessage(ctx, &protocol.FindMessageRequest{Topic: topic, UniqueKey: []byte(uniqueKey)})
+// findJob looks only at the id or the unique key of job.
+func (c *Client) findJob(ctx context.Context, job JobRef) (*MessageStatus, error) {
+	r := &protocol.FindMessageRequest{MessageID: job.ID}
+	switch {
+	case job.UniqueKey != "":
+		r = &protocol.FindMessageRequest{Topic: job.Topic, UniqueKey: []byte(job.UniqueKey)}
+	case job.Delayed != (DelayedID{}):
+		r.MessageID, r.Handle = job.Delayed.ID, job.Delayed.Handle
+	}
+	return c.findMessage(ctx, r)
 }
 
 func (c *Client) findMessage(ctx context.Context, r *protocol.FindMessageRequest) (*MessageStatus, error) {
@@ -265,7 +283,7 @@ func (c *Client) checkTagToCancel(ctx context.Context, job JobRef) error {
 		return ErrMessageNotFound
 	}
 	// A search by id hides what the user may not look at, but a search by any key is refused.
-	switch _, err := c.FindMessageByKey(ctx, job.Topic, "-"); {
+	switch _, err := c.findJob(ctx, JobRef{Topic: job.Topic, UniqueKey: "-"}); {
 	case errors.Is(err, ErrNotAllowed):
 		return nil
 	case err != nil:
@@ -317,16 +335,6 @@ func (t tagCheck) withhold(a *protocol.WaitAnswer, wantsOutput bool) error {
 	return nil
 }
 
-func (c *Client) findJob(ctx context.Context, job JobRef) (*MessageStatus, error) {
-	switch {
-	case job.UniqueKey != "":
-		return c.FindMessageByKey(ctx, job.Topic, job.UniqueKey)
-	case job.Delayed != (DelayedID{}):
-		return c.FindDelayed(ctx, job.Delayed)
-	}
-	return c.FindMessage(ctx, job.ID)
-}
-
 // tracebackTimeout keeps an outage from holding back the ending of a job, which is already known.
 const tracebackTimeout = 2 * time.Second
 
@@ -334,7 +342,7 @@ const tracebackTimeout = 2 * time.Second
 func (c *Client) tracebackOf(ctx context.Context, end *JobEnd) string {
 	ctx, cancel := context.WithTimeout(ctx, tracebackTimeout)
 	defer cancel()
-	place, err := c.FindMessage(ctx, end.ID)
+	place, err := c.findJob(ctx, JobRef{ID: end.ID})
 	if err != nil {
 		return ""
 	}
@@ -389,7 +397,7 @@ type AttemptHistory struct {
 }
 
 // ShowAttempts returns a group's attempts at a message. After the job has ended, they stay available for up to 24
-// hours. FindMessage returns the topic, queue and offset for a message id.
+// hours. FindJob returns the topic, queue and offset for a message id.
 //
 // Errors: ErrGroupNotFound; ErrTopicNotFound.
 func (c *Client) ShowAttempts(ctx context.Context, group, topic string, queue int, offset uint64) (*AttemptHistory, error) {

@@ -21,7 +21,7 @@ func TestFindMessage(t *testing.T) {
 				return err
 			})
 		}
-		wait := find(func() (*MessageStatus, error) { return c.FindMessage(t.Context(), id) })
+		wait := find(func() (*MessageStatus, error) { return c.FindJob(t.Context(), JobRef{ID: id}) })
 		var asked protocol.FindMessageRequest
 		p.answer(p.expect(protocol.OpFindMessage, &asked), protocol.OK, &protocol.FindMessageAnswer{
 			State: protocol.MessageQueued, MessageID: id, Topic: "jobs", Queue: 2, Offset: 9, BornMs: 1000,
@@ -45,21 +45,23 @@ func TestFindMessage(t *testing.T) {
 			t.Errorf("%+v\nwant %+v\nasked %+v", got, want, asked)
 		}
 
-		wait = find(func() (*MessageStatus, error) { return c.FindDelayed(t.Context(), DelayedID{7, id}) })
+		wait = find(func() (*MessageStatus, error) { return c.FindJob(t.Context(), JobRef{Delayed: DelayedID{7, id}}) })
 		p.answer(p.expect(protocol.OpFindMessage, &asked), protocol.OK, &protocol.FindMessageAnswer{State: protocol.MessageDelayed, MessageID: id, DueMs: 2000, Handle: 8})
 		ok(t, wait())
 		if asked.MessageID != id || asked.Handle != 7 || got.State != MessageDelayed || !got.Due.Equal(time.UnixMilli(2000)) || got.Delayed != (DelayedID{8, id}) {
 			t.Errorf("a delayed message: %+v, asked %+v", got, asked)
 		}
 
-		wait = find(func() (*MessageStatus, error) { return c.FindMessageByKey(t.Context(), "jobs", "order-1") })
+		wait = find(func() (*MessageStatus, error) {
+			return c.FindJob(t.Context(), JobRef{Topic: "jobs", UniqueKey: "order-1"})
+		})
 		p.answer(p.expect(protocol.OpFindMessage, &asked), protocol.OK, &protocol.FindMessageAnswer{})
 		wantErr(t, wait(), ErrMessageNotFound)
 		if asked.Topic != "jobs" || string(asked.UniqueKey) != "order-1" {
 			t.Errorf("asked %+v", asked)
 		}
 
-		wait = find(func() (*MessageStatus, error) { return c.FindMessage(t.Context(), id) })
+		wait = find(func() (*MessageStatus, error) { return c.FindJob(t.Context(), JobRef{ID: id}) })
 		p.refuse(p.expect(protocol.OpFindMessage, nil), protocol.Unsupported, "opcode OPCODE_0x11 is not served")
 		old := wait()
 		wantErr(t, old, ErrUnsupported)
@@ -68,11 +70,11 @@ func TestFindMessage(t *testing.T) {
 		}
 
 		for _, f := range []func() (*MessageStatus, error){
-			func() (*MessageStatus, error) { return c.FindMessage(t.Context(), MessageID{}) },
-			func() (*MessageStatus, error) { return c.FindMessageByKey(t.Context(), "jobs", "") },
-			func() (*MessageStatus, error) { return c.FindMessageByKey(t.Context(), "a b", "k") },
+			func() (*MessageStatus, error) { return c.FindJob(t.Context(), JobRef{ID: MessageID{}}) },
+			func() (*MessageStatus, error) { return c.FindJob(t.Context(), JobRef{Topic: "jobs", UniqueKey: ""}) },
+			func() (*MessageStatus, error) { return c.FindJob(t.Context(), JobRef{Topic: "a b", UniqueKey: "k"}) },
 			func() (*MessageStatus, error) {
-				return c.FindMessageByKey(t.Context(), "jobs", strings.Repeat("k", 256))
+				return c.FindJob(t.Context(), JobRef{Topic: "jobs", UniqueKey: strings.Repeat("k", 256)})
 			},
 		} {
 			_, err := f()
@@ -88,7 +90,7 @@ func TestSearchThatTheBrokerGivesUpIsFinalAndEndsNoWait(t *testing.T) {
 		id := MessageID{1, 2, 3}
 		for detail, final := range map[uint64]bool{0: true, protocol.MaxLookups: false} {
 			wait := going(func() error {
-				_, err := c.FindMessage(t.Context(), id)
+				_, err := c.FindJob(t.Context(), JobRef{ID: id})
 				return err
 			})
 			p.answer(p.expect(protocol.OpFindMessage, nil), protocol.LimitExceeded, &protocol.ErrorBody{Detail: detail})

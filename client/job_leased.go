@@ -113,14 +113,6 @@ func (c *Client) Leases(ctx context.Context, group string, q LeaseQuery) iter.Se
 	}
 }
 
-// CountLeases returns the number of a group's leases in one topic, or in all topics if topic is empty.
-func (c *Client) CountLeases(ctx context.Context, group, topic string) (uint64, error) {
-	request := protocol.ListLeasesRequest{Group: group, Topic: topic, Max: 1, Brief: true}
-	var answer protocol.ListLeasesAnswer
-	err := c.admin(ctx, protocol.OpListLeases, request.Validate(), &request, &answer)
-	return answer.Leases, err
-}
-
 // leaseOrders holds the comparison function of each LeaseOrder. Equal leases keep their order by position.
 var leaseOrders = map[LeaseOrder]func(a, b *protocol.Lease) int{
 	LeasesByPlace:     nil,
@@ -284,10 +276,10 @@ func (c *Client) changeLease(ctx context.Context, id MessageID, r *protocol.Chan
 	}, nil
 }
 
-// placeOfLease sets the topic, queue and offset of the message in r. If FindMessage exceeds the broker's search limit,
+// placeOfLease sets the topic, queue and offset of the message in r. If FindJob exceeds the broker's search limit,
 // it searches the group's leases instead.
 func (c *Client) placeOfLease(ctx context.Context, id MessageID, r *protocol.ChangeLeaseRequest) error {
-	m, err := c.FindMessage(ctx, id)
+	m, err := c.findJob(ctx, JobRef{ID: id})
 	if e, ok := errors.AsType[*StatusError](err); ok && e.Status == protocol.LimitExceeded {
 		for x, err := range c.Leases(ctx, r.Group, LeaseQuery{}) {
 			if err != nil {

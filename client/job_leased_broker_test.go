@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 )
 
 // stuck starts a consumer of group g whose handler tells the cause of its context's end, and returns when it has the
@@ -173,7 +174,7 @@ func TestLeasesInOrder(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if all, err := c.CountLeases(t.Context(), "g", ""); count != n || all != n || err != nil {
+		if all, err := plumbing.CountLeases(t.Context(), c, "g", ""); count != n || all != n || err != nil {
 			t.Errorf("%d leases are listed, %d counted, %v", count, all, err)
 		}
 		for _, q := range []client.LeaseQuery{{Sort: "size"}, {Max: -1}, {HeldFor: -1}} {

@@ -182,7 +182,7 @@ func (p *jobPages) next(ctx context.Context) ([]listedJob, error) {
 func (p *jobPages) seek(ctx context.Context) (*protocol.ListOpenAnswer, error) {
 	within, cancel := p.q.within(ctx)
 	defer cancel()
-	m, err := p.c.FindMessage(within, p.q.ID)
+	m, err := p.c.findJob(within, JobRef{ID: p.q.ID})
 	_, refusal := errors.AsType[*StatusError](err)
 	switch {
 	case refusal, errors.Is(err, ErrMessageNotFound):

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -247,9 +246,9 @@ func requestAfter(r *protocol.WaitRequest, a *protocol.WaitAnswer) *protocol.Wai
 	}
 }
 
-// PollJob waits up to await for a job to end, and then returns its state and its result, but no output. With an await
+// pollJob waits up to await for a job to end, and then returns its state and its result, but no output. With an await
 // of 0, it answers at once. Its errors are those of InspectJob.
-func (c *Client) PollJob(ctx context.Context, job JobRef, await time.Duration) (JobView, error) {
+func (c *Client) pollJob(ctx context.Context, job JobRef, await time.Duration) (JobView, error) {
 	r, tag, err := c.firstRequest(ctx, job, false)
 	if err != nil {
 		return JobView{}, err
@@ -291,27 +290,6 @@ func (c *Client) askUntil(ctx context.Context, r *protocol.WaitRequest, deadline
 	now := *r
 	now.AwaitMs = 0
 	return c.askAboutJob(ctx, &now)
-}
-
-// CheckWait returns the error that Wait would return for any job of a topic and a group, so that a sender can find out
-// before it stores a message. group may be empty, as in JobRef. A missing topic is not an error, because the send may
-// create it.
-func (c *Client) CheckWait(ctx context.Context, topic, group string) error {
-	// The broker checks the rights and the group before it searches for the message. No message has this id, because
-	// records are aligned.
-	_, err := c.PollJob(ctx, JobRef{Topic: topic, Group: group, ID: codec.NewMessageID(1, 1<<52-1)}, 0)
-	switch missingTopic := errors.Is(err, ErrTopicNotFound); {
-	case missingTopic && group != "":
-		g, err := c.ShowGroup(ctx, group)
-		if err == nil && g.Rules.Assigned {
-			err = &StatusError{Op: protocol.OpWait, Status: protocol.GroupModeConflict,
-				Message: "the group " + group + " has assigned queues, so its jobs cannot be waited for"}
-		}
-		return err
-	case missingTopic, errors.Is(err, ErrMessageNotFound):
-		return nil
-	}
-	return err
 }
 
 // InspectJob returns the state, the result and the output of a job without waiting. Its errors are those of Wait, except

@@ -13,6 +13,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -190,7 +191,7 @@ func TestResultsOfEverySize(t *testing.T) {
 		for range 40 { // several requests, and more than a connection may have on its way
 			sizes = append(sizes, client.MaxResultBytes)
 		}
-		mustSucceed(t, c.CreateTopic(t.Context(), "jobs", 1))
+		mustSucceed(t, c.CreateTopicWith(t.Context(), "jobs", client.TopicOptions{Queues: 1}))
 		var followers []*follower
 		for range sizes {
 			followers = append(followers, follow(t, c, sendJob(t, c, client.Message{})))
@@ -295,7 +296,7 @@ func TestWaitLearnsOfEveryEndingAtOnce(t *testing.T) {
 	}
 	for name, test := range map[string]func(*testing.T, *client.Client, client.JobRef, *follower){
 		"cancel": func(t *testing.T, c *client.Client, job client.JobRef, f *follower) {
-			_, err := c.CancelMessage(t.Context(), job.ID, "")
+			_, err := c.CancelJob(t.Context(), client.JobRef{ID: job.ID})
 			mustSucceed(t, err)
 			f.endsAs(t, client.EndingCancelled)
 		},
@@ -318,7 +319,7 @@ func TestWaitLearnsOfEveryEndingAtOnce(t *testing.T) {
 			f.endsAs(t, client.EndingCancelled)
 		},
 		"delayed job": func(t *testing.T, c *client.Client, job client.JobRef, _ *follower) {
-			_, err := c.CancelMessage(t.Context(), job.ID, "")
+			_, err := c.CancelJob(t.Context(), client.JobRef{ID: job.ID})
 			mustSucceed(t, err)
 			f := follow(t, c, sendJob(t, c, client.Message{Delay: 5 * time.Second}))
 			s, d := popJob(t, c, "g")
@@ -344,7 +345,7 @@ func TestWaitRefusesBadInput(t *testing.T) {
 		job := sendJob(t, c, client.Message{})
 		popJob(t, c, "first")
 		popJob(t, c, "second")
-		mustSucceed(t, c.CreateTopic(t.Context(), "other", 1))
+		mustSucceed(t, c.CreateTopicWith(t.Context(), "other", client.TopicOptions{Queues: 1}))
 		mustSucceed(t, c.CreateGroupWith(t.Context(), "assigned", client.GroupOptions{Assigned: true}))
 		for _, x := range []struct {
 			job  client.JobRef
@@ -397,7 +398,7 @@ func TestGivingUpLeavesTheJobAndFreesTheRequest(t *testing.T) {
 		mustSucceed(t, d.Emit([]byte("so far")))
 		synctest.Wait()
 		inspect("leased", "so far")
-		d.DiscardResult("not JSON")
+		clienthook.Of(d).DiscardResult("not JSON")
 		_, err := s.Ack(t.Context(), d)
 		mustSucceed(t, err)
 		if v := inspect("done", "so far"); v.ResultLost != "not JSON" || v.HasResult {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -34,12 +35,12 @@ func TestAResultIsFoundByItsIDAloneAfterItsMessageIsDeleted(t *testing.T) {
 		s, d := popJob(t, c, "g")
 		ackWith(t, s, d, "kept")
 		time.Sleep(time.Minute)
-		if _, err := c.FindMessage(t.Context(), job.ID); err == nil {
+		if _, err := c.FindJob(t.Context(), client.JobRef{ID: job.ID}); err == nil {
 			t.Fatal("the topic still has the message")
 		}
 		follow(t, c, client.JobRef{ID: job.ID}).returns(t, "kept")
 
-		mustSucceed(t, c.CreateTopic(t.Context(), "other", 1))
+		mustSucceed(t, c.CreateTopicWith(t.Context(), "other", client.TopicOptions{Queues: 1}))
 		follow(t, c, client.JobRef{Topic: "other", ID: job.ID}).fails(t, client.ErrMessageNotFound, "other")
 	})
 }
@@ -52,7 +53,7 @@ func TestWaitLearnsAtOnceThatALeasedJobWithAKeyIsCancelled(t *testing.T) {
 		popJob(t, c, "g")
 		f := follow(t, c, job)
 		f.stillWaits(t)
-		_, err := c.CancelMessage(t.Context(), job.ID, "")
+		_, err := c.CancelJob(t.Context(), client.JobRef{ID: job.ID})
 		mustSucceed(t, err)
 		f.endsAs(t, client.EndingCancelled)
 	})
@@ -196,7 +197,7 @@ func TestEmitCountsAsProgressAfterTheOutputIsCut(t *testing.T) {
 					if err := d.Emit([]byte("x")); !errors.Is(err, client.ErrTooLarge) {
 						t.Fatal(err)
 					}
-					if groups, err := c.StalledConsumers(t.Context()); err != nil || len(groups) > 0 {
+					if groups, err := plumbing.StalledConsumers(t.Context(), c); err != nil || len(groups) > 0 {
 						t.Fatalf("stalled: %v, %v", groups, err)
 					}
 				}

@@ -71,7 +71,7 @@ func (h *house) shopWithLimits(limits ...client.UserLimit) (shop, root *client.C
 	if err != nil {
 		h.t.Fatal(err)
 	}
-	if err := shop.CreateTopic(h.t.Context(), "jobs", 1); err != nil {
+	if err := shop.CreateTopicWith(h.t.Context(), "jobs", client.TopicOptions{Queues: 1}); err != nil {
 		h.t.Fatal(err)
 	}
 	if err := root.SetLimits(h.t.Context(), "shop", limits...); err != nil {

@@ -257,10 +257,10 @@ func TestLoginByCertificate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := worker.CreateTopic(ctx, "orders", 8); err != nil {
+	if err := worker.CreateTopicWith(ctx, "orders", client.TopicOptions{Queues: 8}); err != nil {
 		t.Error(err)
 	}
-	if err := worker.CreateTopic(ctx, "other", 8); !errors.Is(err, client.ErrNotAllowed) {
+	if err := worker.CreateTopicWith(ctx, "other", client.TopicOptions{Queues: 8}); !errors.Is(err, client.ErrNotAllowed) {
 		t.Errorf("beyond its rights: %v", err)
 	}
 }

@@ -143,7 +143,7 @@ func TestDialWithUsers(t *testing.T) {
 			if text := fmt.Sprintf("%+v %#v", client.Options{Login: x.login}, c); strings.Contains(text, "5hop") {
 				t.Errorf("%s: the password is in %s", name, text)
 			}
-			err = c.CreateTopic(t.Context(), "other", 1)
+			err = c.CreateTopicWith(t.Context(), "other", client.TopicOptions{Queues: 1})
 			if !errors.Is(err, client.ErrNotAllowed) || !strings.Contains(err.Error(), `"manage topic:other"`) {
 				t.Errorf("%s: a topic that the user may not make: %v", name, err)
 			}
@@ -174,10 +174,10 @@ func userWhileOthersWork(t *testing.T, user, password string, late time.Duration
 			t.Fatal(err)
 		}
 		defer c.Close()
-		if err := c.CreateTopic(ctx, "jobs", 4); err != nil {
+		if err := c.CreateTopicWith(ctx, "jobs", client.TopicOptions{Queues: 4}); err != nil {
 			t.Fatal(err)
 		}
-		must(t, c.CreateGroup(ctx, "g", client.GroupRules{})) // with a session timeout of 10 s
+		must(t, c.CreateGroupWith(ctx, "g", client.GroupOptions{})) // with a session timeout of 10 s
 		const senders, each = 8, 100
 		var handled, failed atomic.Int64
 		seen := sync.Map{}
@@ -227,7 +227,7 @@ func userWhileOthersWork(t *testing.T, user, password string, late time.Duration
 		if _, err := stranger.ListTopics(ctx); !errors.Is(err, client.ErrLoginRequired) {
 			t.Errorf("a program that knows no user gets %v", err)
 		}
-		if err := c.CreateTopic(ctx, "more", 1); err != nil { // which is not repeated where it may have been done
+		if err := c.CreateTopicWith(ctx, "more", client.TopicOptions{Queues: 1}); err != nil { // which is not repeated where it may have been done
 			t.Errorf("a change of topics: %v", err)
 		}
 		sending.Wait()
@@ -360,8 +360,8 @@ func TestWorkerWithoutTheRight(t *testing.T) {
 		h.addUser("shop", shopPassword, "consume group:billing")
 		root := h.as("root", rootPassword)
 		defer root.Close()
-		if err := errors.Join(root.CreateTopic(t.Context(), "orders", 1), root.CreateGroup(t.Context(), "billing", client.GroupRules{}),
-			root.CreateGroup(t.Context(), "other", client.GroupRules{})); err != nil {
+		if err := errors.Join(root.CreateTopicWith(t.Context(), "orders", client.TopicOptions{Queues: 1}), root.CreateGroupWith(t.Context(), "billing", client.GroupOptions{}),
+			root.CreateGroupWith(t.Context(), "other", client.GroupOptions{})); err != nil {
 			t.Fatal(err)
 		}
 		c := h.as("shop", shopPassword)

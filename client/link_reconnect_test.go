@@ -132,12 +132,12 @@ func TestLossWithAdminCalls(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		c, p := b.client(Options{})
 		waits := []func() error{
-			going(func() error { return c.CreateTopic(t.Context(), "t", 1) }),
+			going(func() error { return c.CreateTopicWith(t.Context(), "t", TopicOptions{Queues: 1}) }),
 			going(func() error { return c.UpdateTopicWith(t.Context(), "t", TopicOptions{Queues: 2}) }),
 			going(func() error { return c.DeleteTopic(t.Context(), "t") }),
 			going(func() error { return c.PurgeTopic(t.Context(), "t") }),
-			going(func() error { return c.CreateGroup(t.Context(), "g", GroupRules{}) }),
-			going(func() error { return c.UpdateGroup(t.Context(), "g", GroupRules{}) }),
+			going(func() error { return c.CreateGroupWith(t.Context(), "g", GroupOptions{}) }),
+			going(func() error { return c.UpdateGroupWith(t.Context(), "g", GroupOptions{}) }),
 			going(func() error { return c.DeleteGroup(t.Context(), "g") }),
 		}
 		synctest.Wait()
@@ -279,7 +279,7 @@ func TestCloseWithCallsInFlight(t *testing.T) {
 		async := make(chan error, 1)
 		ok(t, producer.SendAsync(t.Context(), &Message{Topic: "t"}, func(_ SendResult, err error) { async <- err }))
 		synctest.Wait()
-		clienthook.Abort(c)
+		clienthook.Of(c).Abort()
 		wantErr(t, pop(), ErrConnectionLost, ErrClosed)
 		wantErr(t, sent(), ErrOutcomeUnknown, ErrClosed)
 		err := queued()

@@ -259,7 +259,7 @@ func TestCloseDuringRetries(t *testing.T) {
 		never := sending(producer, t.Context(), &Message{Topic: "t"})
 		flush := going(func() error { return producer.Flush(t.Context()) })
 		time.Sleep(time.Minute)
-		clienthook.Abort(c)
+		clienthook.Of(c).Abort()
 		_, err := lost()
 		wantErr(t, err, ErrOutcomeUnknown, ErrConnectionLost, ErrClosed)
 		wantErr(t, <-async, ErrOutcomeUnknown, ErrClosed)

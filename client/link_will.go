@@ -41,17 +41,12 @@ type will struct {
 	isRenewed atomic.Bool   // renew is running
 	share     atomic.Pointer[clienthook.ShareSocket]
 
-	avoidsProxies atomic.Bool // see clienthook.AvoidWillBehindProxy
+	avoidsProxies atomic.Bool // see clientInternals.AvoidWillBehindProxy
 
 	closedSessions atomic.Pointer[[]*Session] // those that relied on the will when the client was closed
 	reported       sync.Map                   // see warnOnce
 
 	hasEscaped bool // the broker may have the latest carrier's will; the supervisor reads it after run has returned
-}
-
-func init() {
-	clienthook.ShareWill = func(c any, share clienthook.ShareSocket) { c.(*Client).link.will.share.Store(&share) }
-	clienthook.AvoidWillBehindProxy = func(c any) { c.(*Client).link.will.avoidsProxies.Store(true) }
 }
 
 func (w *will) init(l *link, onChange func()) {

@@ -109,7 +109,7 @@ func (w *willTest) consume(dial client.Options, o client.ConsumerOptions) (*clie
 		addr = w.addr
 	}
 	c := w.dial(addr, dial)
-	clienthook.ShareWill(c, func(socket syscall.Conn) (func(), error) {
+	clienthook.Of(c).ShareWill(func(socket syscall.Conn) (func(), error) {
 		w.carriers <- socket
 		return nil, nil
 	})

@@ -106,8 +106,8 @@ func (m Message) String() string {
 	return string(fmt.Appendf(b, ", %d bytes", len(m.Body)))
 }
 
-// HasRoomFor reports whether the given properties can be added to m within the limits on their number and size.
-func (m *Message) HasRoomFor(more ...Property) bool {
+// hasRoomFor reports whether the given properties can be added to m within the limits on their number and size.
+func (m *Message) hasRoomFor(more ...Property) bool {
 	n, size := len(m.Properties)+len(more), propertyBytes(m.Properties)+propertyBytes(more)
 	own := m.ownProperties()
 	n, size = n+len(own), size+propertyBytes(own)

@@ -184,7 +184,7 @@ func TestMessageHasRoomFor(t *testing.T) {
 		"too long by one":     {Message{Properties: []Property{{Name: "n", Value: strings.Repeat("v", fits+1)}}}, false},
 		"and start within":    {Message{Properties: []Property{{Name: "n", Value: strings.Repeat("v", fits)}}, StartWithin: time.Second}, false},
 	} {
-		if got := x.m.HasRoomFor(one...); got != x.want {
+		if got := x.m.hasRoomFor(one...); got != x.want {
 			t.Errorf("%s: %v", name, got)
 		}
 		stored := codec.Message{Properties: append(slices.Clone(x.m.Properties), one...)}

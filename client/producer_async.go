@@ -311,9 +311,9 @@ func (p *Producer) callBack(b *asyncBatch) {
 	b.call, b.callbacks = nil, b.callbacks[:0]
 }
 
-// ReportUnsent reports a failed send as if its callback were nil. It is for wrappers that always pass
+// reportUnsent reports a failed send as if its callback were nil. It is for wrappers that always pass
 // their own callback. It does not block.
-func (p *Producer) ReportUnsent(topic string, err error) {
+func (p *Producer) reportUnsent(topic string, err error) {
 	p.logUnsent(topic, err)
 	p.async.mu.Lock()
 	defer p.async.mu.Unlock()

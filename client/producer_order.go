@@ -4,15 +4,12 @@ import (
 	"context"
 	"errors"
 
-	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
 
-func init() { clienthook.SendInKeyOrder = (*Producer).sendInKeyOrder }
-
 var errRequestFull = errors.New("the message needs another request")
 
-// sendInKeyOrder implements clienthook.SendInKeyOrder.
+// sendInKeyOrder implements producerInternals.SendInKeyOrder.
 func (p *Producer) sendInKeyOrder(ctx context.Context, topic string, messages []*Message) []SendResult {
 	b := sendBuilder{p: p, topic: topic, count: len(messages), limits: p.link.limits.Load(), inKeyOrder: true}
 	var results []SendResult

@@ -160,7 +160,7 @@ func TestTheEndOfOneSessionTouchesNoOther(t *testing.T) {
 			{"its handler hangs when it is stopped", (*running).leave, func(err error) bool { _, hung := errors.AsType[*client.HungError](err); return hung }},
 		} {
 			h.send(elsewhere, "short", 1)
-			if err := elsewhere.CreateGroup(t.Context(), "victims", client.GroupRules{}); err != nil && !groupExists(err) {
+			if err := elsewhere.CreateGroupWith(t.Context(), "victims", client.GroupOptions{}); err != nil && !groupExists(err) {
 				t.Fatal(err)
 			}
 			begun := make(chan struct{}, 10)

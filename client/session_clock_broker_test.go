@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -43,7 +44,7 @@ func onSlowDisk(t *testing.T, rules client.GroupRules, f func(t *testing.T, h *h
 		c, _ := h.process()
 		defer c.Close()
 		defer disk.delayNs.Store(0)
-		if err := c.CreateGroup(t.Context(), "group", rules); err != nil {
+		if err := plumbing.CreateGroup(t.Context(), c, "group", rules); err != nil {
 			t.Fatal(err)
 		}
 		h.send(c, "jobs", 1)

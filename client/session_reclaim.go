@@ -79,8 +79,7 @@ func (r *Reclaimed) Delivery(former *Delivery) *Delivery {
 	d := &Delivery{
 		Attempt: r.Attempt, Token: r.Token, Receipt: r.Receipt,
 		Failures: former.Failures, Expiries: former.Expiries, SessionLosses: former.SessionLosses,
-		Checkpoint: former.Checkpoint, HasSteps: former.HasSteps, MayHaveSteps: former.MayHaveSteps,
-		HasStepRecovery: former.HasStepRecovery, NeedsStepRecovery: former.NeedsStepRecovery,
+		Checkpoint: former.Checkpoint, HasSteps: former.HasSteps, stepSupport: former.stepSupport,
 		session: r.session,
 	}
 	d.editTerms().leaseTerms = leaseTerms{r.deadline.Add(-r.session.downtime()), r.lease, r.renewalsLeft, r.budget}

@@ -273,7 +273,7 @@ func TestAJobThatMayBeOnAShardThatIsDownIsNotReportedAsMissing(t *testing.T) {
 		s.cut("b")
 		for name, want := range map[string]error{"a": nil, "b": context.DeadlineExceeded, "c": nil} {
 			ctx, cancel := context.WithTimeout(s.Context(), time.Second)
-			if _, err := p.PollJob(ctx, client.JobRef{ID: ids[name]}, 0); !errors.Is(err, want) {
+			if _, err := p.InspectJob(ctx, client.JobRef{ID: ids[name]}); !errors.Is(err, want) {
 				s.Errorf("the job on %s: %v, want %v", name, err, want)
 			}
 			cancel()
@@ -290,7 +290,7 @@ func TestAUniqueKeyFindsNoOtherJobWhileItsShardIsDown(t *testing.T) {
 		s.cut("b")
 		ctx, cancel := context.WithTimeout(s.Context(), time.Second)
 		defer cancel()
-		if job, err := p.PollJob(ctx, client.JobRef{Topic: "jobs", UniqueKey: key}, 0); !errors.Is(err, context.DeadlineExceeded) {
+		if job, err := p.InspectJob(ctx, client.JobRef{Topic: "jobs", UniqueKey: key}); !errors.Is(err, context.DeadlineExceeded) {
 			s.Errorf("the key has found %+v: %v", job, err)
 		}
 	})

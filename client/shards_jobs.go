@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 )
 
 // Wait calls Client.Wait on the job's shard; see JobRef.Shard.
@@ -18,9 +17,9 @@ func (p *ShardedProducer) Follow(ctx context.Context, job JobRef, onChunk func(C
 	return onShardOf(p.shards, job, func(c *Client, job JobRef) (JobEnd, error) { return c.Follow(ctx, job, onChunk) })
 }
 
-// PollJob calls Client.PollJob on the job's shard; see JobRef.Shard.
-func (p *ShardedProducer) PollJob(ctx context.Context, job JobRef, await time.Duration) (JobView, error) {
-	return onShardOf(p.shards, job, func(c *Client, job JobRef) (JobView, error) { return c.PollJob(ctx, job, await) })
+// InspectJob calls Client.InspectJob on the job's shard; see JobRef.Shard.
+func (p *ShardedProducer) InspectJob(ctx context.Context, job JobRef) (JobView, error) {
+	return onShardOf(p.shards, job, func(c *Client, job JobRef) (JobView, error) { return c.InspectJob(ctx, job) })
 }
 
 // CancelJob calls Client.CancelJob on the job's shard; see JobRef.Shard.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
 func TestWorkLogsWhatItsShutdownWaitsFor(t *testing.T) {
@@ -51,7 +52,7 @@ func TestWorkBatchHasTheOptionsAndTheGroupRulesOfWork(t *testing.T) {
 		if err != nil || !hasWill || !slices.Equal(sizes, []int{3, 2}) {
 			t.Errorf("will %t, batches of %v: %v", hasWill, sizes, err)
 		}
-		if rules, err := c.GroupRules(t.Context(), "new"); err != nil || rules.MaxFailures != 25 {
+		if rules, err := clienthook.Of(c).GroupRules(t.Context(), "new"); err != nil || rules.MaxFailures != 25 {
 			t.Errorf("the group has the rules %+v: %v", rules, err)
 		}
 	})

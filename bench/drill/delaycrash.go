@@ -16,6 +16,7 @@ import (
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
 // DelayCrashOptions configure DelayCrash.
@@ -263,7 +264,7 @@ func (d *delayCrash) recall(ctx context.Context, c *client.Client, s *delayedSen
 		return
 	}
 	d.locked(func() { s.asked = true })
-	errs, err := c.Recall(ctx, delayCrashTopic, s.id)
+	errs, err := clienthook.Of(c).Recall(ctx, delayCrashTopic, s.id)
 	if err != nil {
 		return // the outcome is unknown
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/leasemq/leasemq/bench/internal/relay"
 	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 )
 
 const (
@@ -151,10 +152,10 @@ func (h *handover) prepare(ctx context.Context) error {
 	rules := client.GroupRules{
 		HeartbeatMs: uint32(h.o.Heartbeat.Milliseconds()), SessionTimeoutMs: uint32(h.o.Timeout.Milliseconds()),
 	}
-	if err := h.client.CreateGroup(ctx, handoverGroup, rules); err != nil {
+	if err := plumbing.CreateGroup(ctx, h.client, handoverGroup, rules); err != nil {
 		return err
 	}
-	if err := h.client.CreateTopic(ctx, handoverTopic, 4); err != nil {
+	if err := h.client.CreateTopicWith(ctx, handoverTopic, client.TopicOptions{Queues: 4}); err != nil {
 		return err
 	}
 	return errors.Join(h.start("a", h.relay.Addr()), h.start("b", h.addr), h.start("c", h.addr))

@@ -66,7 +66,7 @@ type jobState struct {
 // start creates the topic and the groups. The jobs are sent until r.sending ends.
 func (l *jobLedger) start(ctx context.Context, r *rounds, admin *client.Client) error {
 	l.jobs = map[jobName]*jobState{}
-	if err := admin.CreateTopic(ctx, jobsTopic, 4); err != nil {
+	if err := admin.CreateTopicWith(ctx, jobsTopic, client.TopicOptions{Queues: 4}); err != nil {
 		return fmt.Errorf("bench: topic %s: %w", jobsTopic, err)
 	}
 	ctx, l.stop = context.WithCancel(ctx)

@@ -85,7 +85,7 @@ func (l *long) makeAndDelete(ctx context.Context, random *rand.Rand) {
 
 // makeOnce creates, uses and deletes a topic and a group of the same name.
 func (l *long) makeOnce(ctx context.Context, c *client.Client, name string, random *rand.Rand) error {
-	if err := untilDone(func() error { return c.CreateTopic(ctx, name, 1+random.IntN(4)) }, protocol.TopicExists); err != nil {
+	if err := untilDone(func() error { return c.CreateTopicWith(ctx, name, client.TopicOptions{Queues: 1 + random.IntN(4)}) }, protocol.TopicExists); err != nil {
 		return err
 	}
 	if err := untilDone(func() error { return c.CreateGroupWith(ctx, name, client.GroupOptions{}) }, protocol.GroupExists); err != nil {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
 const (
@@ -86,7 +87,7 @@ func (l *long) sendDelayed(ctx context.Context, c *client.Client, p *client.Prod
 
 // recall recalls a message. It records the message's send in the ledgers only once the outcome of the recall is known.
 func (l *long) recall(ctx context.Context, c *client.Client, number uint64, called time.Duration, id client.DelayedID) {
-	errs, err := c.Recall(ctx, roundsTopic, id)
+	errs, err := clienthook.Of(c).Recall(ctx, roundsTopic, id)
 	if err == nil {
 		err = errs[0]
 	}

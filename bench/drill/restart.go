@@ -12,6 +12,7 @@ import (
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 )
 
 const (
@@ -129,7 +130,7 @@ func fillRestart(ctx context.Context, addr string, clients []*client.Client, o R
 	}
 	rules := client.GroupRules{SessionTimeoutMs: 300_000, HeartbeatMs: 30_000, MaxInvisibleMs: uint32(restartLease.Milliseconds())}
 	for _, group := range []string{holdGroup, probeGroup} {
-		if err := watcher.CreateGroup(ctx, group, rules); err != nil {
+		if err := plumbing.CreateGroup(ctx, watcher, group, rules); err != nil {
 			return err
 		}
 	}

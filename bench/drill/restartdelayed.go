@@ -31,7 +31,7 @@ func restartDelayed(ctx context.Context, o RestartOptions) (report RestartReport
 	if _, err := sendRestart(ctx, broker.Addr, 1000); err != nil { // for the pops that are measured
 		return report, err
 	}
-	if err := clients[0].CreateGroup(ctx, probeGroup, client.GroupRules{}); err != nil {
+	if err := clients[0].CreateGroupWith(ctx, probeGroup, client.GroupOptions{}); err != nil {
 		return report, err
 	}
 	sending, stop := context.WithCancel(ctx)

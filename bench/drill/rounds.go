@@ -16,6 +16,7 @@ import (
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 )
 
 const (
@@ -338,7 +339,7 @@ func (r *rounds) prepare(ctx context.Context) error {
 		if group == workGroup {
 			rules.MaxFailures, rules.MaxExpiries, rules.MaxSessionLosses = mostFailures, mostExpiries, mostLosses
 		}
-		if err := r.watcher.CreateGroup(ctx, group, rules); err != nil {
+		if err := plumbing.CreateGroup(ctx, r.watcher, group, rules); err != nil {
 			return fmt.Errorf("bench: group %s: %w", group, err)
 		}
 	}

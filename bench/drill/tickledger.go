@@ -46,7 +46,7 @@ func (l *tickLedger) put(ctx context.Context, s client.Schedule) (client.PutSche
 
 func (l *tickLedger) start(ctx context.Context, r *rounds, admin *client.Client) error {
 	l.admin, l.messages = admin, map[client.MessageID]time.Time{}
-	err := errors.Join(admin.CreateTopic(ctx, ticksTopic, 2), admin.CreateGroupWith(ctx, ticksTopic, client.GroupOptions{}))
+	err := errors.Join(admin.CreateTopicWith(ctx, ticksTopic, client.TopicOptions{Queues: 2}), admin.CreateGroupWith(ctx, ticksTopic, client.GroupOptions{}))
 	_, bound := admin.Subscribe(ctx, ticksTopic, ticksTopic, client.SubscribeOptions{})
 	put, created := l.put(ctx, client.Schedule{Every: time.Second})
 	if err = errors.Join(err, bound, created); err != nil {

@@ -140,7 +140,7 @@ func (w *worker) settled(d *client.Delivery, err error) {
 
 // createPlainGroup gives a missing group the broker's defaults, instead of the profile that its first consumer would.
 func createPlainGroup(ctx context.Context, c *client.Client, group string) error {
-	if err := c.CreateGroup(ctx, group, client.GroupRules{}); !errors.Is(err, client.ErrExists) {
+	if err := c.CreateGroupWith(ctx, group, client.GroupOptions{}); !errors.Is(err, client.ErrExists) {
 		return err
 	}
 	return nil

@@ -74,7 +74,7 @@ func TestEveryMessageIsAnswered(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	if err := c.CreateTopic(t.Context(), "t", 4); err != nil {
+	if err := c.CreateTopicWith(t.Context(), "t", client.TopicOptions{Queues: 4}); err != nil {
 		t.Fatal(err)
 	}
 	p := c.Producer(client.ProducerOptions{Compression: client.CompressNone})

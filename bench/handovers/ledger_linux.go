@@ -135,7 +135,7 @@ func (l *ledger) finish(j *job) {
 // hasEnded reports whether the broker knows the job as done or dead.
 func (l *ledger) hasEnded(ctx context.Context, j *job) bool {
 	if j.status.Ending == "" {
-		if m, err := l.client.FindMessage(ctx, j.id); err == nil && len(m.Groups) == 1 {
+		if m, err := l.client.FindJob(ctx, client.JobRef{ID: j.id}); err == nil && len(m.Groups) == 1 {
 			j.status, j.losses = m.Groups[0], max(j.losses, m.Groups[0].SessionLosses)
 		}
 	}

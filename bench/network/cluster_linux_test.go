@@ -208,7 +208,7 @@ func (c *cluster) callers() (callers []*caller) {
 		c.try(err)
 		c.t.Cleanup(func() { cl.Close() })
 		if i == 0 {
-			c.try(cl.CreateTopic(ctx, historyName, 1))
+			c.try(cl.CreateTopicWith(ctx, historyName, client.TopicOptions{Queues: 1}))
 			rules := client.GroupOptions{Invisible: time.Hour, SessionTimeout: 2 * time.Minute}
 			c.try(cl.CreateGroupWith(ctx, historyName, rules))
 		}

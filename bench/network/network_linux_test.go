@@ -164,7 +164,7 @@ type worker struct {
 func (p *place) worker(t *testing.T, l *link, name string) *worker {
 	t.Helper()
 	w := &worker{t: t, place: p, link: l, name: name, client: p.client(t, l.host, name)}
-	w.try(p.admin.CreateTopic(t.Context(), name, 1))
+	w.try(p.admin.CreateTopicWith(t.Context(), name, client.TopicOptions{Queues: 1}))
 	w.try(p.admin.CreateGroupWith(t.Context(), name, client.GroupOptions{Heartbeat: heartbeat, SessionTimeout: timeout, Invisible: 10 * time.Minute}))
 	w.session = w.register(w.client, name)
 	return w

@@ -104,10 +104,10 @@ func (r *oursRunning) prepare(ctx context.Context, queue string) error {
 		return err
 	}
 	defer c.Close()
-	if err := c.CreateTopic(ctx, queue, oursQueues); err != nil {
+	if err := c.CreateTopicWith(ctx, queue, client.TopicOptions{Queues: oursQueues}); err != nil {
 		return err
 	}
-	if err := c.CreateGroup(ctx, oursGroup, client.GroupRules{}); err != nil {
+	if err := c.CreateGroupWith(ctx, oursGroup, client.GroupOptions{}); err != nil {
 		return err
 	}
 	s, err := c.Register(ctx, oursGroup, client.RegisterOptions{})

@@ -13,6 +13,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/mmaplog"
 )
@@ -53,7 +54,7 @@ func TestBackgroundWorkBesideTraffic(t *testing.T) {
 		defer x.actors.Wait()
 		defer stop()
 
-		x.must(x.c.CreateTopic(ctx, "jobs", 2), x.c.CreateTopicWith(ctx, "limited", client.TopicOptions{Queues: 1, MaxBytes: 64 << 10}))
+		x.must(x.c.CreateTopicWith(ctx, "jobs", client.TopicOptions{Queues: 2}), x.c.CreateTopicWith(ctx, "limited", client.TopicOptions{Queues: 1, MaxBytes: 64 << 10}))
 		groups := map[string]client.GroupOptions{
 			"plain": {MaxFailures: 1}, "ordered": {Ordered: true}, "assigned": {Assigned: true}, "paused": {},
 		}
@@ -161,7 +162,7 @@ func (x *together) look() {
 		func() error { return errOf(c.GroupOffsets(ctx, "assigned", "jobs")) },
 		func() error { return errOf(c.MeasureGroup(ctx, "plain")) },
 		func() error { return errOf(c.TopicLimits(ctx)) },
-		func() error { return errOf(c.StalledConsumers(ctx)) },
+		func() error { return errOf(plumbing.StalledConsumers(ctx, c)) },
 		func() error { return errIn(c.Leases(ctx, "plain", client.LeaseQuery{})) },
 		func() error { return errIn(c.Sessions(ctx, "plain")) },
 		func() error {

@@ -11,6 +11,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
 // Producer is a client.Producer whose Send, SendBatch, SendBatchInto and SendAsync create spans and metrics, and
@@ -59,7 +60,7 @@ func (p *Producer) SendAsync(ctx context.Context, m *client.Message, done func(c
 		if done != nil {
 			done(r, err)
 		} else if err != nil {
-			p.ReportUnsent(topic, err)
+			clienthook.Of(p.Producer).ReportUnsent(topic, err)
 		}
 	})
 	if err != nil {

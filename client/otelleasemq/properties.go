@@ -8,6 +8,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 )
 
 // Properties carries a trace context in the properties of a message. Use it in code that prepares a message for another
@@ -70,7 +71,7 @@ func withContext(m *client.Message, carried Properties, fields []string) *client
 		}
 		carried = slices.DeleteFunc(slices.Clone(carried), func(p client.Property) bool { return has(p.Name) })
 	}
-	if len(carried) == 0 || !m.HasRoomFor(carried...) {
+	if len(carried) == 0 || !plumbing.HasRoomFor(m, carried...) {
 		return m
 	}
 	sent := *m

@@ -26,7 +26,7 @@ func TestOneTraceCoversAParentAndItsChild(t *testing.T) {
 			step.Wait[task.None](ctx, "approved", 0) // the span must show the suspension although its error is dropped
 			return nil
 		})
-		defer s.run(func(ctx context.Context) error { return mux.Run(ctx, s.client, client.ConsumerOptions{Workers: 1}) }).stop()
+		defer s.run(func(ctx context.Context) error { return mux.Work(ctx, s.client, client.Handlers(1)) }).stop()
 
 		ctx, order := s.begin()
 		job, err := parent.Send(ctx, s.producer(), task.None{})

@@ -15,6 +15,7 @@ import (
 	"github.com/leasemq/leasemq/client/clienttest"
 	"github.com/leasemq/leasemq/client/step"
 	"github.com/leasemq/leasemq/client/task"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 )
 
@@ -414,7 +415,7 @@ func TestOnlyWaitTakesNullForAZeroValue(t *testing.T) {
 
 func TestTryPostponesItsJobIfTheBrokerCannotSaveAFailure(t *testing.T) {
 	h := step.Handler(func(ctx context.Context, d *client.Delivery) error {
-		d.HasStepRecovery = false
+		clienthook.Of(d).StepSupport().HasRecovery = false
 		return errorOf(step.Try(ctx, "a", func(context.Context) (int, error) { t.Error("the function has run"); return 0, nil }))
 	})
 	if r := clienttest.Run(t, h, &client.Message{}); r.Outcome != client.OutcomePostponed {

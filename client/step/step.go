@@ -61,7 +61,7 @@ func begin(ctx context.Context, name string) (*attempt.Call, error) {
 		err := client.ErrReject(fmt.Sprintf("step %q is in a job that declares no steps: "+
 			"give its task the option task.WithSteps, or wrap its handler in step.Handler", name))
 		for _, d := range deliveries(ctx) {
-			d.ForceOutcome(err)
+			clienthook.Of(d).ForceOutcome(err)
 		}
 		return nil, err
 	case ctx.Value(runningKey{}) != nil || caller == callFunctionName:

@@ -16,6 +16,7 @@ import (
 	"github.com/leasemq/leasemq/client/clienttest"
 	"github.com/leasemq/leasemq/client/step"
 	"github.com/leasemq/leasemq/client/task"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -488,7 +489,7 @@ func TestAJobThatTheBrokerDoesNotAdmitIsPostponedWithoutEverFailing(t *testing.T
 	job, _ := clienttest.NewJob(&client.Message{Tag: "parent"})
 	job.Attempts = 10_000
 	r := job.Run(t.Context(), func(ctx context.Context, d *client.Delivery) error {
-		d.MayHaveSteps = false
+		clienthook.Of(d).StepSupport().Admitted = false
 		return mux.Handler()(ctx, d)
 	})
 	if r.Outcome != client.OutcomePostponed {

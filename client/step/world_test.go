@@ -17,6 +17,7 @@ import (
 	"github.com/leasemq/leasemq/client/step"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/client/task/tasktest"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -92,7 +93,7 @@ func onBroker(t *testing.T, test func(*world), options ...func(*broker.Options))
 		w.client, err = client.Dial(w.ctx, "broker", client.Options{Dialer: w.server.Dial, Logger: slog.New(slog.NewTextHandler(&w.log, nil))})
 		w.must(err)
 		t.Cleanup(func() { w.client.Close() })
-		w.must(w.client.CreateGroup(w.ctx, "tasks", client.GroupRules{BackOffMinMs: 100, BackOffMaxMs: 100}))
+		w.must(plumbing.CreateGroup(w.ctx, w.client, "tasks", client.GroupRules{BackOffMinMs: 100, BackOffMaxMs: 100}))
 		w.sender = w.client.Producer(client.ProducerOptions{Create: true})
 		test(w)
 	})
@@ -106,7 +107,7 @@ func (w *world) deploy(mux *task.Mux) {
 	ctx, cancel := context.WithCancel(w.ctx)
 	var running sync.WaitGroup
 	running.Go(func() {
-		if err := mux.Run(ctx, w.client, client.ConsumerOptions{Workers: 1, ProgressTimeout: w.progressTimeout}); err != nil {
+		if err := mux.Work(ctx, w.client, client.Handlers(1), func(o *client.ConsumerOptions) { o.ProgressTimeout = w.progressTimeout }); err != nil {
 			w.Error(err)
 		}
 	})

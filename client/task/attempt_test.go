@@ -56,7 +56,7 @@ func TestTheLastAttemptFollowsAChangeOfTheGroupsLimit(t *testing.T) {
 		b.startWorker(failingMux(failing, &last))
 		job := send(t, b.producer, failing, pair{})
 		time.Sleep(1500 * time.Millisecond)
-		check(t, b.client.UpdateGroup(t.Context(), task.DefaultTopic, client.GroupRules{MaxFailures: 5}))
+		check(t, b.client.UpdateGroupWith(t.Context(), task.DefaultTopic, client.GroupOptions{MaxFailures: 5}))
 		job.Wait(t.Context())
 		if !slices.Equal(last, []int{5}) {
 			t.Errorf("the last attempts are %v, want 5", last)
@@ -98,7 +98,7 @@ func TestRunSaysWhatItsShutdownWaitsFor(t *testing.T) {
 			return nil
 		})
 		send(t, b.producer, long, pair{})
-		check(t, mux.Run(ctx, b.client, client.ConsumerOptions{FinishWithin: time.Minute}))
+		check(t, mux.Work(ctx, b.client, func(o *client.ConsumerOptions) { o.FinishWithin = time.Minute }))
 		if log := b.log.Take(); !strings.Contains(log, `waiting for the running jobs to finish" jobs=1 at_most=1m0s`) {
 			t.Errorf("the log is:\n%s", log)
 		}

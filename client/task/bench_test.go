@@ -73,7 +73,7 @@ func BenchmarkEmptyTask(b *testing.B) {
 					count()
 					return nil
 				})
-				return mux.Run(ctx, c, options)
+				return mux.Work(ctx, c, func(o *client.ConsumerOptions) { *o = options })
 			})
 		handlerNs, taskNs, ratios = append(handlerNs, h), append(taskNs, t), append(ratios, t/h)
 	}

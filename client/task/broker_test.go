@@ -12,6 +12,7 @@ import (
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/task"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	_ "github.com/leasemq/leasemq/internal/testing/fastlogin"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
@@ -61,7 +62,7 @@ func (b *testBroker) dialAs(user, password string) *client.Client {
 func (b *testBroker) startWorker(mux *task.Mux) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error)
-	go func() { ended <- mux.Run(ctx, b.client, client.ConsumerOptions{}) }()
+	go func() { ended <- mux.Work(ctx, b.client) }()
 	stop = sync.OnceFunc(func() {
 		cancel()
 		if err := <-ended; err != nil {
@@ -76,7 +77,7 @@ func (b *testBroker) startWorker(mux *task.Mux) (stop func()) {
 // shortenBackOff saves a test the simulation of many hours. The group's other rules stay.
 func (b *testBroker) shortenBackOff(group string) {
 	b.t.Helper()
-	check(b.t, b.client.UpdateGroup(b.t.Context(), group, client.GroupRules{BackOffMinMs: 100, BackOffMaxMs: 100}))
+	check(b.t, plumbing.UpdateGroup(b.t.Context(), b.client, group, client.GroupRules{BackOffMinMs: 100, BackOffMaxMs: 100}))
 }
 
 func check(t testing.TB, err error) {

@@ -12,6 +12,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/client/task/tasktest"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
 func TestRunRefusesAFilterThatOmitsATask(t *testing.T) {
@@ -21,7 +22,7 @@ func TestRunRefusesAFilterThatOmitsATask(t *testing.T) {
 		run := func(tags ...string) string {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			return fmt.Sprint(mux.Run(ctx, b.client, client.ConsumerOptions{FilterTags: tags}))
+			return fmt.Sprint(mux.Work(ctx, b.client, func(o *client.ConsumerOptions) { o.FilterTags = tags }))
 		}
 		job := send(t, b.producer, add, pair{1, 2})
 		if got := run("gpu"); !strings.Contains(got, `omits the task "add"`) || !strings.Contains(got, "task.Topic") {
@@ -213,7 +214,7 @@ func TestAGroupHasRoomForTheTimeoutOfATask(t *testing.T) {
 			var mux task.Mux
 			task.Handle(&mux, task.New[task.None]("train", task.Timeout(timeout)), doNothing)
 			b.deploy(&mux)()
-			rules, err := b.client.GroupRules(t.Context(), "tasks")
+			rules, err := clienthook.Of(b.client).GroupRules(t.Context(), "tasks")
 			if check(t, err); rules.MaxTotalMs != uint64(want.Milliseconds()) {
 				t.Errorf("with a timeout of %v, the group allows %d ms, want %v", timeout, rules.MaxTotalMs, want)
 			}
@@ -236,7 +237,7 @@ func TestADeployThatAddsRetriesGetsThem(t *testing.T) {
 			var mux task.Mux
 			task.Handle(&mux, task.New[task.None]("sync", task.Retries(retries)), doNothing)
 			b.deploy(&mux)()
-			rules, err := b.client.GroupRules(t.Context(), "tasks")
+			rules, err := clienthook.Of(b.client).GroupRules(t.Context(), "tasks")
 			if check(t, err); rules.MaxFailures != want {
 				t.Errorf("with %d retries, the group allows %d failures, want %d", retries, rules.MaxFailures, want)
 			}

@@ -18,7 +18,7 @@ var ErrNoResult = errors.New("the job is done, but has no result")
 
 // Job is one call of a task whose result has type R.
 type Job[R any] struct {
-	// ID is the id of the job's message. Task.Job, client.Client.CancelMessage and the commands accept it. It is zero
+	// ID is the id of the job's message. Task.Job, client.JobRef and the commands accept it. It is zero
 	// for a job from Task.JobByKey.
 	ID client.MessageID
 	// Duplicate reports that the send stored nothing because of its UniqueKey, and that this is the earlier job.
@@ -55,7 +55,7 @@ func (e *JobError) Error() string {
 	return text
 }
 
-// Ref identifies the job for client.Client.Follow, PollJob, InspectJob and CancelJob.
+// Ref identifies the job for client.Client.Follow, InspectJob and CancelJob.
 func (j *Job[R]) Ref() client.JobRef {
 	ref := client.JobRef{Topic: j.topic, ID: j.ID, UniqueKey: j.uniqueKey, OutboxKey: j.outboxKey, Shard: j.Shard}
 	ref.OutboxOptional = j.outboxKey != "" // the caller's own key can look like that of an outbox
@@ -178,7 +178,7 @@ const holdupWithin = 100 * time.Millisecond
 // withHoldup adds what keeps the job from starting to the error of a wait that has timed out.
 func (j *Job[R]) withHoldup(ctx context.Context, timedOut error) error {
 	c, ok := j.sender.(interface {
-		PollJob(context.Context, client.JobRef, time.Duration) (client.JobView, error)
+		InspectJob(context.Context, client.JobRef) (client.JobView, error)
 	})
 	if !ok {
 		return timedOut
@@ -187,9 +187,9 @@ func (j *Job[R]) withHoldup(ctx context.Context, timedOut error) error {
 	defer cancel()
 	ref := j.Ref()
 	ref.Group = j.topic
-	job, err := c.PollJob(ctx, ref, 0)
+	job, err := c.InspectJob(ctx, ref)
 	if errors.Is(err, client.ErrGroupNotFound) {
-		job, err = c.PollJob(ctx, j.Ref(), 0)
+		job, err = c.InspectJob(ctx, j.Ref())
 	}
 	if job.State == string(client.JobSuspended) && job.Holdup == "" {
 		return fmt.Errorf("%w: the job is suspended in step %q", timedOut, job.Progress)

@@ -94,7 +94,7 @@ func TestJobWhoseMessageIsDeletedHasAStateButNoResult(t *testing.T) {
 		}
 		inspected, err := b.client.InspectJob(t.Context(), job.Ref())
 		check(t, err)
-		polled, err := b.client.PollJob(t.Context(), job.Ref(), 0)
+		polled, err := clienthook.Of(b.client).PollJob(t.Context(), job.Ref(), 0)
 		check(t, err)
 		for _, v := range []client.JobView{inspected, polled} {
 			if v.State != "done" || v.HasResult || !strings.Contains(v.ResultLost, "another task") {

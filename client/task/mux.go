@@ -110,7 +110,7 @@ func (mux *Mux) Use(middleware ...func(next client.Handler) client.Handler) {
 }
 
 // Handler returns a handler that runs the middleware and the tasks, for clienttest or for a client.Consumer that the
-// program sets up itself. It logs to slog.Default. Most programs call Run instead.
+// program sets up itself. It logs to slog.Default. Most programs call Work instead.
 func (mux *Mux) Handler() client.Handler { return mux.handler(slog.Default()) }
 
 func (mux *Mux) handler(log *slog.Logger) client.Handler {

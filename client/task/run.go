@@ -17,32 +17,27 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Work is Run with the defaults of client.Client.Work: if this process dies, other workers get its jobs at once. The
-// option client.Handlers counts per topic.
+// Work runs the jobs of all tasks of the Mux until ctx ends, and then shuts down gracefully, as client.Client.Work does. If
+// this process dies, other workers get its jobs at once.
+//
+// Work starts one consumer for each topic, so client.Handlers counts per topic, and calls of the option OnSettled for
+// different topics can overlap. For pools of different sizes, use one Mux per topic.
+//
+// Work first creates missing topics and groups, and puts the tasks' schedules. A new topic gets priorities. A new group
+// gets the option Profile, by default "jobs", with room for the tasks' Retries and Timeout. An existing group gets that room
+// where they exceed the profile's limits. Work logs a warning if an operator has set lower ones. The broker deletes the schedule of a
+// task that no longer has one.
+//
+// Work also stores each task's rule for unique keys, and removes the stored rule of a task that states none.
+//
+// Errors: those of client.Consumer.Run, which stop all consumers; an error if the Mux is empty or a schedule is invalid;
+// an error if FilterTags or the filter of a group omits one of the tasks, because the group would skip its jobs;
+// client.ErrNotAllowed if a task states a new rule for unique keys, and the user may not manage its topic.
 func (mux *Mux) Work(ctx context.Context, c *client.Client, opts ...client.WorkOption) error {
 	o := client.ConsumerOptions{Will: true}
 	for _, change := range opts {
 		change(&o)
 	}
-	return mux.Run(ctx, c, o)
-}
-
-// Run runs the jobs of all tasks of the Mux until ctx ends, and then shuts down gracefully, as client.Consumer.Run does.
-//
-// Run starts one consumer with the options o for each topic, so o.Workers counts per topic, and calls of o.OnSettled for
-// different topics can overlap. For pools of different sizes, use one Mux per topic.
-//
-// Run first creates missing topics and groups, and puts the tasks' schedules. A new topic gets priorities. A new group
-// gets o.Profile, by default "jobs", with room for the tasks' Retries and Timeout. An existing group gets that room
-// where they exceed the profile's limits. Run logs a warning if an operator has set lower ones. The broker deletes the schedule of a
-// task that no longer has one.
-//
-// Run also stores each task's rule for unique keys, and removes the stored rule of a task that states none.
-//
-// Errors: those of client.Consumer.Run, which stop all consumers; an error if the Mux is empty or a schedule is invalid;
-// an error if o.FilterTags or the filter of a group omits one of the tasks, because the group would skip its jobs;
-// client.ErrNotAllowed if a task states a new rule for unique keys, and the user may not manage its topic.
-func (mux *Mux) Run(ctx context.Context, c *client.Client, o client.ConsumerOptions) error {
 	if len(mux.routes) == 0 {
 		return errors.New("task: the Mux has no tasks")
 	}

@@ -204,9 +204,9 @@ func TestRunRefusesWhatCannotWork(t *testing.T) {
 		var badCron task.Mux
 		task.Handle(&badCron, task.New[task.None]("tick", task.Cron("61 * * * *", "")), doNothing)
 		for want, err := range map[string]error{
-			"has no tasks":    new(task.Mux).Run(t.Context(), b.client, client.ConsumerOptions{}),
-			"schedule tick":   badCron.Run(t.Context(), b.client, client.ConsumerOptions{}),
-			"unknown profile": addingMux().Run(t.Context(), b.client, client.ConsumerOptions{Profile: "job"}),
+			"has no tasks":    new(task.Mux).Work(t.Context(), b.client),
+			"schedule tick":   badCron.Work(t.Context(), b.client),
+			"unknown profile": addingMux().Work(t.Context(), b.client, func(o *client.ConsumerOptions) { o.Profile = "job" }),
 		} {
 			if !strings.Contains(fmt.Sprint(err), want) {
 				t.Errorf("got %v, want %q", err, want)
@@ -300,7 +300,7 @@ func TestWaitSaysWhyThereIsNoResult(t *testing.T) {
 		}
 
 		job := send(t, b.producer, add, pair{}, task.Delay(time.Hour))
-		_, err = b.client.CancelMessage(t.Context(), job.ID, "")
+		_, err = b.client.CancelJob(t.Context(), client.JobRef{ID: job.ID})
 		check(t, err)
 		_, err = job.Wait(t.Context())
 		if ended, ok := errors.AsType[*task.JobError](err); !ok || ended.Ending != client.EndingCancelled {

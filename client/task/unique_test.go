@@ -10,6 +10,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/client/task/tasktest"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 )
 
 type plainTask = task.Task[task.None, task.None]
@@ -62,7 +63,7 @@ func TestStoredRuleFollowsDeploysAndRollbacks(t *testing.T) {
 		b.deploy(muxOf(other))
 		for _, window := range []time.Duration{time.Hour, 0, time.Hour, time.Second} {
 			b.deploy(muxOf(task.New[task.None]("charge", task.UniqueFor(window))))
-			rules, err := b.client.UniqueRules(t.Context(), "tasks")
+			rules, err := plumbing.UniqueRules(t.Context(), b.client, "tasks")
 			check(t, err)
 			got := rules.Of("charge")
 			if window == 0 && got != rules.Topic || window != 0 && int64(got.ForMs) != window.Milliseconds() || rules.Of("other").ForMs != 60_000 {
@@ -75,8 +76,8 @@ func TestStoredRuleFollowsDeploysAndRollbacks(t *testing.T) {
 func TestWorkerThatMayNotStoreItsRuleStartsOnlyIfItGetsIt(t *testing.T) {
 	withBroker(t, func(t *testing.T, b *testBroker) {
 		check(t, b.client.CreateTopicWith(t.Context(), "tasks", client.TopicOptions{Queues: 1, UniqueKeyFor: time.Hour, Priorities: true}))
-		check(t, b.client.CreateGroup(t.Context(), "tasks", client.GroupRules{}))
-		check(t, b.client.SetUniqueRules(t.Context(), "tasks", []client.UniqueRule{{Tag: "preset", ForMs: 1000}}))
+		check(t, b.client.CreateGroupWith(t.Context(), "tasks", client.GroupOptions{}))
+		check(t, plumbing.SetUniqueRules(t.Context(), b.client, "tasks", []plumbing.UniqueRule{{Tag: "preset", ForMs: 1000}}))
 		const password = "a password for a test"
 		topic, _ := client.ParseRight("consume topic:tasks")
 		group, _ := client.ParseRight("consume group:tasks")
@@ -86,7 +87,7 @@ func TestWorkerThatMayNotStoreItsRuleStartsOnlyIfItGetsIt(t *testing.T) {
 		run := func(name string, window time.Duration) error {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			return muxOf(task.New[task.None](name, task.UniqueFor(window))).Run(ctx, worker, client.ConsumerOptions{})
+			return muxOf(task.New[task.None](name, task.UniqueFor(window))).Work(ctx, worker)
 		}
 		check(t, errors.Join(run("charge", time.Hour), run("preset", time.Second), run("preset", 0)))
 		const command = "leasemq topic unique tasks --tag 'charge' --unique-until window --unique-for 1m"
@@ -98,11 +99,11 @@ func TestWorkerThatMayNotStoreItsRuleStartsOnlyIfItGetsIt(t *testing.T) {
 
 func TestAWorkerKeepsTheRuleThatAnOperatorHasSetForItsTask(t *testing.T) {
 	withBroker(t, func(t *testing.T, b *testBroker) {
-		own := client.UniqueRule{Tag: "charge", ForMs: 3_600_000}
+		own := plumbing.UniqueRule{Tag: "charge", ForMs: 3_600_000}
 		check(t, b.client.CreateTopicWith(t.Context(), "tasks", client.TopicOptions{Queues: 1}))
-		check(t, b.client.SetUniqueRules(t.Context(), "tasks", []client.UniqueRule{own}))
+		check(t, plumbing.SetUniqueRules(t.Context(), b.client, "tasks", []plumbing.UniqueRule{own}))
 		b.deploy(muxOf(task.New[task.None]("charge")))
-		rules, err := b.client.UniqueRules(t.Context(), "tasks")
+		rules, err := plumbing.UniqueRules(t.Context(), b.client, "tasks")
 		if check(t, err); rules.Of("charge") != own {
 			t.Errorf("the rules are %+v", rules)
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/task"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
 type order struct {
@@ -54,7 +55,7 @@ func TestOnlyAJobWhoseBodyIsNoJSONObjectIsRejectedAtOnce(t *testing.T) {
 		} {
 			sent, err := b.producer.Send(t.Context(), &client.Message{Topic: "tasks", Tag: "charge", Body: []byte(body)})
 			check(t, err)
-			if job, err := b.client.PollJob(t.Context(), client.JobRef{ID: sent.ID}, 100*time.Millisecond); err != nil || job.State != want {
+			if job, err := clienthook.Of(b.client).PollJob(t.Context(), client.JobRef{ID: sent.ID}, 100*time.Millisecond); err != nil || job.State != want {
 				t.Errorf("%s: the job is %s, want %s (%v)", body, job.State, want, err)
 			}
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/internal/overrun"
 	"github.com/leasemq/leasemq/client/internal/taskjson"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/work/attempt"
 )
 
@@ -60,7 +61,7 @@ func (w *worker) handle(ctx context.Context, d *client.Delivery) error {
 func (w *worker) handleWithSteps(ctx context.Context, d *client.Delivery, h client.Handler, stepRetries *int) error {
 	decline := func(why error) error { return w.decline(d, fmt.Errorf("task %q: %w", d.Tag(), why), hintSteps) }
 	err := attempt.Handle(ctx, d, h, decline, attempt.Options{OnWarning: w.stepWarnings.For(w.log, d), StepRetries: stepRetries})
-	if !d.MayHaveSteps && w.shouldWarn(d.Tag()) {
+	if !clienthook.Of(d).StepSupport().Admitted && w.shouldWarn(d.Tag()) {
 		w.log.Warn("postponed a job that needs steps", "topic", d.Topic, "task", d.Tag(), "id", d.ID, "error", err)
 	}
 	return err
@@ -121,7 +122,7 @@ func (w *worker) shouldWarn(name string) bool {
 func (w *worker) storeResult(d *client.Delivery, pointer any) {
 	text, err := taskjson.Encode(pointer, "result")
 	if err != nil {
-		d.DiscardResult("cannot encode the result: " + err.Error())
+		clienthook.Of(d).DiscardResult("cannot encode the result: " + err.Error())
 	} else {
 		err = d.SetResult(text)
 	}

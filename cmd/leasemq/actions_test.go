@@ -141,7 +141,7 @@ func TestActionsOnAFullDisk(t *testing.T) {
 	disk := smallDisk(t, smallDisks[0])
 	b := startOnSmallDisk(t, disk, "")
 	c := dial(t, b)
-	if err := c.CreateTopic(within(t), "t", 4); err != nil {
+	if err := c.CreateTopicWith(within(t), "t", client.TopicOptions{Queues: 4}); err != nil {
 		t.Fatal(err)
 	}
 	f, got := newFiller(t, c), map[string]bool{}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -133,7 +134,7 @@ func TestExportAndApplyCarryEveryRule(t *testing.T) {
 		}
 		c := dial(t, source)
 		for _, name := range []string{"null", "true", "010", "1e3", "-", "---", "a.b"} { // which YAML would misread
-			if err := c.CreateTopic(within(t), name, 2); err != nil {
+			if err := c.CreateTopicWith(within(t), name, client.TopicOptions{Queues: 2}); err != nil {
 				t.Fatal(err)
 			}
 			tags := []string{name, "a: b #c", "\x1b\"\\\n\u2028é😀'"}
@@ -152,8 +153,8 @@ func TestExportAndApplyCarryEveryRule(t *testing.T) {
 		}
 		copied := dial(t, target)
 		for _, name := range groups {
-			want, err := c.GroupRules(within(t), name)
-			if got, err2 := copied.GroupRules(within(t), name); err != nil || err2 != nil || got != want {
+			want, err := clienthook.Of(c).GroupRules(within(t), name)
+			if got, err2 := clienthook.Of(copied).GroupRules(within(t), name); err != nil || err2 != nil || got != want {
 				t.Errorf("group %s has %+v, want %+v (%v, %v)", name, got, want, err, err2)
 			}
 		}
@@ -169,9 +170,9 @@ func TestExportAndApplyCarryEveryRule(t *testing.T) {
 			file += "  " + name + ":" + defaults
 		}
 		applied(t, target, file)
-		want, _ := c.GroupRules(within(t), "zz")
+		want, _ := clienthook.Of(c).GroupRules(within(t), "zz")
 		for _, name := range groups {
-			if got, err := copied.GroupRules(within(t), name); err != nil || got != want {
+			if got, err := clienthook.Of(copied).GroupRules(within(t), name); err != nil || got != want {
 				t.Errorf("group %s was set back to %+v, want %+v (%v)", name, got, want, err)
 			}
 		}
@@ -221,7 +222,7 @@ groups:
 		if !strings.Contains(r.stderr, "stricter max-age") || !strings.Contains(r.stderr, "gets narrower") {
 			t.Errorf("the warnings are %q", r.stderr)
 		}
-		if rules, err := dial(t, b).GroupRules(within(t), "g"); err != nil || rules.PauseMs != protocol.PauseForever {
+		if rules, err := clienthook.Of(dial(t, b)).GroupRules(within(t), "g"); err != nil || rules.PauseMs != protocol.PauseForever {
 			t.Errorf("the pause has ended: %+v, %v", rules, err)
 		}
 	})

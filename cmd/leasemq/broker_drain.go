@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/text/timetext"
 )
 
@@ -81,7 +82,7 @@ type holderLine struct {
 func (a *app) prepareStop(ctx context.Context, c *client.Client, d time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	return c.PrepareStop(ctx, d)
+	return plumbing.PrepareStop(ctx, c, d)
 }
 
 // drainBroker stops deliveries and returns nil once no message is leased. If it fails or wait passes, it resumes

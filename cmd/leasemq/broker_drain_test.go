@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 )
 
@@ -103,7 +104,7 @@ func TestDrainThatFailsEnds(t *testing.T) {
 			t.Error("the broker gives out nothing after a drain that was interrupted")
 		}
 
-		if err := c.PrepareStop(within(t), time.Hour); err != nil {
+		if err := plumbing.PrepareStop(within(t), c, time.Hour); err != nil {
 			t.Fatal(err)
 		}
 		if r := at(t, b, "", "broker", "drain", "--cancel"); r.stderr != "the broker delivers messages again\n" {

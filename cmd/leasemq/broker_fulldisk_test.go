@@ -205,7 +205,7 @@ func TestFullDiskHealsByConsuming(t *testing.T) {
 	onSmallDisks(t, "", func(t *testing.T, disk string) {
 		b := startOnSmallDisk(t, disk, "")
 		c := dial(t, b)
-		if err := c.CreateTopic(within(t), "t", 4); err != nil {
+		if err := c.CreateTopicWith(within(t), "t", client.TopicOptions{Queues: 4}); err != nil {
 			t.Fatal(err)
 		}
 		f, got := newFiller(t, c), map[string]bool{}
@@ -257,7 +257,7 @@ func TestFullDiskHealsByDeletingTheTopic(t *testing.T) {
 	onSmallDisks(t, "btrfs", func(t *testing.T, disk string) {
 		b := startOnSmallDisk(t, disk, "")
 		c := dial(t, b)
-		if err := c.CreateTopic(within(t), "t", 4); err != nil {
+		if err := c.CreateTopicWith(within(t), "t", client.TopicOptions{Queues: 4}); err != nil {
 			t.Fatal(err)
 		}
 		f := newFiller(t, c)
@@ -269,7 +269,7 @@ func TestFullDiskHealsByDeletingTheTopic(t *testing.T) {
 		if err := c.DeleteTopic(within(t), "t"); err != nil {
 			t.Fatalf("the topic cannot be deleted: %v", err)
 		}
-		eventually(t, "a topic could be made", func() error { return c.CreateTopic(within(t), "t", 4) })
+		eventually(t, "a topic could be made", func() error { return c.CreateTopicWith(within(t), "t", client.TopicOptions{Queues: 4}) })
 		f.heal()
 		lives(t, b, c)
 	})
@@ -282,7 +282,7 @@ func TestDiskFilledByOthersHeals(t *testing.T) {
 	onSmallDisks(t, "xfs", func(t *testing.T, disk string) {
 		b := startOnSmallDisk(t, disk, "")
 		c := dial(t, b)
-		if err := c.CreateTopic(within(t), "t", 4); err != nil {
+		if err := c.CreateTopicWith(within(t), "t", client.TopicOptions{Queues: 4}); err != nil {
 			t.Fatal(err)
 		}
 		f, got := newFiller(t, c), map[string]bool{}
@@ -332,7 +332,7 @@ func TestFullDiskIsDrained(t *testing.T) {
 	onSmallDisks(t, "ext4", func(t *testing.T, disk string) {
 		b := startOnSmallDisk(t, disk, "")
 		c := dial(t, b)
-		if err := c.CreateTopic(within(t), "t", 4); err != nil {
+		if err := c.CreateTopicWith(within(t), "t", client.TopicOptions{Queues: 4}); err != nil {
 			t.Fatal(err)
 		}
 		f, got := newFiller(t, c), map[string]bool{}
@@ -378,7 +378,7 @@ func TestAcksBesideACopyThatSharesBlocks(t *testing.T) {
 			disk := smallDisk(t, xfs)
 			b := startOnSmallDisk(t, disk, "", "--io", mode)
 			c := dial(t, b)
-			if err := c.CreateTopic(within(t), "t", 4); err != nil {
+			if err := c.CreateTopicWith(within(t), "t", client.TopicOptions{Queues: 4}); err != nil {
 				t.Fatal(err)
 			}
 			f := newFiller(t, c)
@@ -461,7 +461,7 @@ func TestDiskFilledByOthersBeforeTheFirstSnapshotIsDrained(t *testing.T) {
 	onSmallDisks(t, "", func(t *testing.T, disk string) {
 		b := startOnSmallDisk(t, disk, "", "--snapshot-every", "256MiB")
 		c := dial(t, b)
-		if err := c.CreateTopic(within(t), "t", 4); err != nil {
+		if err := c.CreateTopicWith(within(t), "t", client.TopicOptions{Queues: 4}); err != nil {
 			t.Fatal(err)
 		}
 		// Without a group, retention would delete the messages if the sends are slow.

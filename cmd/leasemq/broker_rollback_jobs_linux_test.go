@@ -62,7 +62,7 @@ func newRollback(t *testing.T, old, addr string) *rollback {
 	task.HandleWithResult(&mux, stateTask, r.seekState)
 	var working sync.WaitGroup
 	t.Cleanup(func() { working.Wait(); c.Close() })
-	working.Go(func() { _ = mux.Run(t.Context(), c, client.ConsumerOptions{Workers: 8}) })
+	working.Go(func() { _ = mux.Work(t.Context(), c, client.Handlers(8)) })
 	return r
 }
 

@@ -144,7 +144,7 @@ type singleSends struct {
 }
 
 func sendSingly(t *testing.T, c *client.Client) *singleSends {
-	noError(t, c.CreateTopic(within(t), "backlog", backlogQueues))
+	noError(t, c.CreateTopicWith(within(t), "backlog", client.TopicOptions{Queues: backlogQueues}))
 	session, err := c.Register(within(t), "backlog", client.RegisterOptions{})
 	noError(t, err)
 	b, p := &singleSends{t: t, session: session, unseen: map[string]bool{}}, c.Producer(client.ProducerOptions{})

@@ -11,6 +11,7 @@ import (
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/bench/drill"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
@@ -21,10 +22,10 @@ const sessionTimeout = 5 * time.Second
 func workersGroup(t *testing.T, c *client.Client, rules client.GroupRules) {
 	t.Helper()
 	rules.HeartbeatMs, rules.SessionTimeoutMs = uint32(sessionTimeout.Milliseconds()/5), uint32(sessionTimeout.Milliseconds())
-	if err := c.CreateGroup(within(t), "workers", rules); err != nil {
+	if err := plumbing.CreateGroup(within(t), c, "workers", rules); err != nil {
 		t.Fatal(err)
 	}
-	if err := c.CreateTopic(within(t), "jobs", 4); err != nil {
+	if err := c.CreateTopicWith(within(t), "jobs", client.TopicOptions{Queues: 4}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -183,7 +184,7 @@ func takeOver(t *testing.T, c *client.Client, n int) (*client.Session, []*client
 	t.Helper()
 	ctx := within(t)
 	// Existing sessions keep the timeout with which they registered.
-	if err := c.UpdateGroup(ctx, "workers", client.GroupRules{SessionTimeoutMs: 300_000}); err != nil {
+	if err := plumbing.UpdateGroup(ctx, c, "workers", client.GroupRules{SessionTimeoutMs: 300_000}); err != nil {
 		t.Fatal(err)
 	}
 	s, err := c.Register(ctx, "workers", client.RegisterOptions{})

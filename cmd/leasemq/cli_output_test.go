@@ -96,7 +96,7 @@ func TestJobIsShownAsReadyIfItsKeyHasRoom(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		m, err := c.FindMessage(within(t), last.Messages[0].ID)
+		m, err := c.FindJob(within(t), client.JobRef{ID: last.Messages[0].ID})
 		if err != nil {
 			t.Fatal(err)
 		}

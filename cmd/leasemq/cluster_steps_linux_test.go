@@ -107,7 +107,7 @@ func runLedgerWorker(path, addrs string) error {
 	if err != nil {
 		return err
 	}
-	return mux.Run(context.Background(), c, client.ConsumerOptions{Workers: 4, CloseGrace: 700 * time.Millisecond})
+	return mux.Work(context.Background(), c, client.Handlers(4), func(o *client.ConsumerOptions) { o.CloseGrace = 700 * time.Millisecond })
 }
 
 // Each round starts two parents and two orders, continues a chat, and kills a worker or the leader while they are at work.

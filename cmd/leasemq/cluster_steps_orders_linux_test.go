@@ -179,7 +179,7 @@ func (d *orderDesk) repair() {
 		if d.closed[n] {
 			continue
 		}
-		m, err := d.c.FindMessage(ctx, id)
+		m, err := d.c.FindJob(ctx, client.JobRef{ID: id})
 		if err != nil || len(m.Groups) == 0 || m.Groups[0].Ending == "" {
 			continue
 		}

@@ -216,7 +216,7 @@ func (u *upgrade) checkThatStepsContinue() {
 	noError(t, err)
 	var working sync.WaitGroup
 	t.Cleanup(func() { working.Wait(); c.Close() })
-	working.Go(func() { _ = mux.Run(t.Context(), c, client.ConsumerOptions{}) })
+	working.Go(func() { _ = mux.Work(t.Context(), c) })
 	job, err := stepped.Send(t.Context(), c.Producer(client.ProducerOptions{Create: true}), ledgerArgs{})
 	noError(t, err)
 	advance := func(signal string, value int, next string, state client.StepState) {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -195,7 +196,7 @@ func (a *app) runRecall(ctx context.Context, c *client.Client, topic string, arg
 			return usageError{err}
 		}
 	}
-	errs, err := c.Recall(ctx, topic, ids...)
+	errs, err := clienthook.Of(c).Recall(ctx, topic, ids...)
 	if err != nil {
 		return err
 	}
@@ -406,7 +407,7 @@ func recallPage(ctx context.Context, c *client.Client, topic string, list []clie
 	for i := range list {
 		ids[i] = list[i].ID
 	}
-	errs, failure := c.Recall(ctx, topic, ids...)
+	errs, failure := clienthook.Of(c).Recall(ctx, topic, ids...)
 	for _, err := range errs {
 		if err == nil {
 			result.Done++

@@ -84,7 +84,7 @@ func (a *app) retryFromStep(ctx context.Context, c *client.Client, f *handleFlag
 func (a *app) forgottenSteps(ctx context.Context, c *client.Client, job client.JobRef, step string) (forgotten, unread []summary.Step, err error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	m, err := c.FindMessage(ctx, job.ID)
+	m, err := c.FindJob(ctx, client.JobRef{ID: job.ID})
 	if err != nil {
 		return nil, nil, err
 	}

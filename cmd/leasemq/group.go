@@ -16,6 +16,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/admin/top"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/text/timetext"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -40,9 +41,9 @@ type groupMode struct {
 func (a *app) groupCommand() *cobra.Command {
 	c := &cobra.Command{Use: "group", Short: "Create, change, show, list and delete consumer groups", Args: onlyCommands, RunE: needsSubcommand}
 	c.AddCommand(
-		a.groupChange("create", "created", "Create a group", (*client.Client).CreateGroup),
+		a.groupChange("create", "created", "Create a group", plumbing.CreateGroup),
 		a.groupChange("update", "updated", "Change the given rules of a group and keep the others",
-			(*client.Client).UpdateGroup),
+			plumbing.UpdateGroup),
 		a.groupPause(), a.groupResume(), a.groupReset(), a.groupFilter(), a.groupUnsubscribe(),
 		a.groupKey(), a.groupKeys(), a.groupSuspended(), a.groupList(), a.groupShow(), a.groupOffsets(), a.groupAdvise(), a.groupDelete(),
 	)
@@ -50,7 +51,7 @@ func (a *app) groupCommand() *cobra.Command {
 }
 
 // groupChange builds the commands "group create" and "group update", which take the same flags.
-func (a *app) groupChange(verb, done, short string, call func(*client.Client, context.Context, string, client.GroupRules) error) *cobra.Command {
+func (a *app) groupChange(verb, done, short string, call func(context.Context, *client.Client, string, client.GroupRules) error) *cobra.Command {
 	c := &cobra.Command{Use: verb + " NAME", Short: short, Args: oneName("group")}
 	var existing ifNotExists
 	if verb == "create" {
@@ -77,7 +78,7 @@ func (a *app) groupChange(verb, done, short string, call func(*client.Client, co
 				if verb == "update" && rules != f.rules() {
 					before, _ = showEnforced(ctx, conn, args[0]) // the update reports what is wrong
 				}
-				switch err := call(conn, ctx, args[0], rules); {
+				switch err := call(ctx, conn, args[0], rules); {
 				case existing.accepts(err): // its topics are still bound, in case an earlier run was interrupted
 					done = "exists"
 				case err != nil:

@@ -16,6 +16,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
 // filterLine is the result of changing a group's tag filter.
@@ -279,7 +280,7 @@ func (f *shownFilter) try(ctx context.Context, c *client.Client, tags []string) 
 			untried = append(untried, tag)
 		}
 	}
-	matched, all, err := c.MatchFilter(ctx, f.Group, f.Topic, untried...)
+	matched, all, err := clienthook.Of(c).MatchFilter(ctx, f.Group, f.Topic, untried...)
 	if err != nil {
 		return err
 	}

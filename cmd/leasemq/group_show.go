@@ -10,6 +10,8 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/summary"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 )
 
 type sessionRow struct {
@@ -103,7 +105,7 @@ func (a *app) groupShow() *cobra.Command {
 			g := shown(info, stalled)
 			g.holdups = summary.Holdups(summary.ByGroup(backlog)[info.Name])
 			g.HeldUpBy = summary.Causes(g.holdups)
-			if g.Demand, err = c.GroupDemand(ctx, info.Name); err != nil {
+			if g.Demand, err = plumbing.GroupDemand(ctx, c, info.Name); err != nil {
 				return err
 			}
 			if g.Dead, err = c.CountDead(ctx, args[0], ""); err != nil {
@@ -129,7 +131,7 @@ func showEnforced(ctx context.Context, c *client.Client, group string) (*client.
 	if err != nil {
 		return nil, err
 	}
-	if info.Rules, err = c.GroupRules(ctx, group); err != nil {
+	if info.Rules, err = clienthook.Of(c).GroupRules(ctx, group); err != nil {
 		return nil, err
 	}
 	return info, nil
@@ -137,7 +139,7 @@ func showEnforced(ctx context.Context, c *client.Client, group string) (*client.
 
 // stalledOf returns how long each stalled consumer of a group has been stalled, by session ID.
 func stalledOf(ctx context.Context, c *client.Client, group string) (map[uint64]time.Duration, error) {
-	counts, err := c.StalledConsumers(ctx)
+	counts, err := plumbing.StalledConsumers(ctx, c)
 	if err != nil || counts[group] == 0 {
 		return nil, err
 	}

@@ -12,6 +12,8 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/advice"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 )
 
 // popJobs returns the bodies of the messages that a group gets of the topic jobs, separated by spaces.
@@ -182,7 +184,7 @@ func TestPauseOfZeroEndsThePause(t *testing.T) {
 // milliseconds and may be slightly ahead.
 func startOfGroup(t *testing.T, b *simulatedBroker, group string) time.Time {
 	t.Helper()
-	rules, err := dial(t, b).GroupRules(within(t), group)
+	rules, err := clienthook.Of(dial(t, b)).GroupRules(within(t), group)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -321,7 +323,7 @@ func TestSlowGroupSaysWhy(t *testing.T) {
 					run("", "group pause g")
 				}
 				if x.name == "drain" {
-					if err := dial(t, b).PrepareStop(t.Context(), time.Minute); err != nil {
+					if err := plumbing.PrepareStop(t.Context(), dial(t, b), time.Minute); err != nil {
 						t.Fatal(err)
 					}
 				}

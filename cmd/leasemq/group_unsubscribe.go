@@ -11,6 +11,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
 // unsubscribeLine is the effect of unsubscribing a group from a topic.
@@ -82,7 +83,7 @@ also get the messages of the last minute, and 'leasemq group reset' delivers ear
 }
 
 func (l *unsubscribeLine) count(ctx context.Context, c *client.Client) error {
-	if _, _, err := c.MatchFilter(ctx, l.Group, l.Topic); err != nil { // fails unless the group reads the topic
+	if _, _, err := clienthook.Of(c).MatchFilter(ctx, l.Group, l.Topic); err != nil { // fails unless the group reads the topic
 		return err
 	}
 	rows, err := c.Backlog(ctx, client.BacklogFilter{Group: l.Group, Topic: l.Topic})
@@ -136,7 +137,7 @@ func unsubscribedTopics(ctx context.Context, c *client.Client, backlog []client.
 		if !x.Filtered {
 			continue
 		}
-		matched, all, err := c.MatchFilter(ctx, x.Group, x.Topic, codec.UnsubscribedTag)
+		matched, all, err := clienthook.Of(c).MatchFilter(ctx, x.Group, x.Topic, codec.UnsubscribedTag)
 		if _, refused := errors.AsType[*client.StatusError](err); err != nil && !refused { // the topic may be gone
 			return nil, err
 		}

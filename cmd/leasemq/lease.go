@@ -14,6 +14,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/text/plaintext"
 	"github.com/leasemq/leasemq/internal/text/timetext"
 )
@@ -176,7 +177,7 @@ func (a *app) listLeases(ctx context.Context, c *client.Client, scope groupScope
 	}
 	var all uint64
 	for _, group := range groups {
-		count, err := c.CountLeases(ctx, group, "")
+		count, err := plumbing.CountLeases(ctx, c, group, "")
 		if err != nil && !scope.skips(err) {
 			return err
 		}

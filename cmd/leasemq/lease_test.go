@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 )
 
@@ -73,7 +74,7 @@ func TestStoryOfAStuckWorker(t *testing.T) {
 		c := dial(t, b)
 		awaitStat(t, c, "sessions", 2)
 		testwait.Until(t, "a consumer is stalled", func() bool {
-			counts, err := c.StalledConsumers(within(t))
+			counts, err := plumbing.StalledConsumers(within(t), c)
 			if err != nil {
 				t.Fatal(err)
 			}

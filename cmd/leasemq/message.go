@@ -34,7 +34,7 @@ func (a *app) messageCancel() *cobra.Command {
 			}
 			return a.showCancelled(c.CancelJob(ctx, client.JobRef{Delayed: delayed, Group: f.group}))
 		}
-		return a.showCancelled(c.CancelMessage(ctx, id, f.group))
+		return a.showCancelled(c.CancelJob(ctx, client.JobRef{ID: id, Group: f.group}))
 	})
 	byKey := a.connects(func(ctx context.Context, c *client.Client, _ []string) error {
 		return a.cancelByUniqueKey(ctx, c, f.topic, key, f.group)

@@ -58,7 +58,7 @@ standard error says what it has not read. The exit code is 1 if nothing was foun
 func isStored(ctx context.Context, a *app, c *client.Client, id client.MessageID, topic string) bool {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	m, err := c.FindDelayed(ctx, client.DelayedID{ID: id})
+	m, err := c.FindJob(ctx, client.JobRef{Delayed: client.DelayedID{ID: id}})
 	return err == nil && (topic == "" || m.Topic == topic)
 }
 
@@ -91,7 +91,7 @@ func searchMessages(ctx context.Context, a *app, c *client.Client, q jobsearch.Q
 func printMatch(ctx context.Context, a *app, c *client.Client, id client.DelayedID) error {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	m, err := c.FindDelayed(ctx, id)
+	m, err := c.FindJob(ctx, client.JobRef{Delayed: id})
 	if _, refused := errors.AsType[*client.StatusError](err); refused || errors.Is(err, client.ErrMessageNotFound) {
 		a.note("the message %s matches, but its state is unknown: %v", id.ID, err)
 		return nil
@@ -137,7 +137,7 @@ func isRocketMQID(s string) bool {
 func (a *app) findByUniqueKey(ctx context.Context, c *client.Client,
 	topic, key string) ([]*client.MessageStatus, error) {
 	m, err := callWithin(ctx, a.timeout, func(ctx context.Context) (*client.MessageStatus, error) {
-		return c.FindMessageByKey(ctx, topic, key)
+		return c.FindJob(ctx, client.JobRef{Topic: topic, UniqueKey: key})
 	})
 	if errors.Is(err, client.ErrMessageNotFound) && isRocketMQID(key) {
 		return a.findByRocketMQID(ctx, c, topic, key)
@@ -160,7 +160,7 @@ func (a *app) findByRocketMQID(ctx context.Context, c *client.Client,
 	found := make([]*client.MessageStatus, len(ids))
 	for i := 0; err == nil && i < len(ids); i++ {
 		found[i], err = callWithin(ctx, a.timeout, func(ctx context.Context) (*client.MessageStatus, error) {
-			return c.FindDelayed(ctx, ids[i])
+			return c.FindJob(ctx, client.JobRef{Delayed: ids[i]})
 		})
 	}
 	return found, err

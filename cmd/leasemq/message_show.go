@@ -47,9 +47,9 @@ func (a *app) messageShow() *cobra.Command {
 			if delayedErr != nil {
 				return usageError{err}
 			}
-			return show(c.FindDelayed(ctx, delayed))
+			return show(c.FindJob(ctx, client.JobRef{Delayed: delayed}))
 		}
-		m, err := c.FindMessage(ctx, id)
+		m, err := c.FindJob(ctx, client.JobRef{ID: id})
 		return show(m, summary.ExplainNotFound(ctx, c, id, err))
 	})
 	c := &cobra.Command{
@@ -110,7 +110,7 @@ func findAt(ctx context.Context, c *client.Client, topic string, queue int, offs
 			"%w: queue %d of %s has no message at offset %d; its offsets start at %d and end before %d",
 			client.ErrMessageNotFound, queue, topic, offset, found.Begin, found.End)
 	}
-	return c.FindMessage(ctx, found.Messages[0].ID)
+	return c.FindJob(ctx, client.JobRef{ID: found.Messages[0].ID})
 }
 
 func (a *app) showFound(ctx context.Context, c *client.Client, m *client.MessageStatus, err error) error {

@@ -56,7 +56,7 @@ func withStepJobs(t *testing.T, test func(t *testing.T, s *stepJobs)) {
 		})
 		ctx, stop := context.WithCancel(t.Context())
 		stopped := make(chan error)
-		go func() { stopped <- mux.Run(ctx, s.c, client.ConsumerOptions{}) }()
+		go func() { stopped <- mux.Work(ctx, s.c) }()
 		defer func() { stop(); <-stopped }()
 		test(t, s)
 	})

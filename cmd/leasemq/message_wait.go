@@ -14,6 +14,8 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
 	"github.com/leasemq/leasemq/internal/admin/summary"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/text/plaintext"
 )
 
@@ -87,7 +89,7 @@ func parseJob(args []string, job *client.JobRef) (err error) {
 func (a *app) checkWait(ctx context.Context, c *client.Client, topic, group string) error {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	if err := c.CheckWait(ctx, topic, group); err != nil {
+	if err := plumbing.CheckWait(ctx, c, topic, group); err != nil {
 		return fmt.Errorf("nothing was sent, because the job could not be waited for: %w", err)
 	}
 	return nil
@@ -135,7 +137,7 @@ func (a *app) waitFor(ctx context.Context, c *client.Client, job client.JobRef, 
 func lastHoldup(ctx context.Context, c *client.Client, job client.JobRef) string {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 250*time.Millisecond)
 	defer cancel()
-	switch view, _ := c.PollJob(ctx, job, 0); {
+	switch view, _ := clienthook.Of(c).PollJob(ctx, job, 0); {
 	case view.HoldupText() != "":
 		return ", because " + escaped(view.HoldupText())
 	case summary.StepOf(&view) != "":
@@ -175,7 +177,7 @@ func watchHoldups(ctx context.Context, c *client.Client, job client.JobRef, note
 		case <-ctx.Done():
 			return
 		}
-		view, err := c.PollJob(ctx, job, 0)
+		view, err := clienthook.Of(c).PollJob(ctx, job, 0)
 		if err != nil {
 			continue
 		}

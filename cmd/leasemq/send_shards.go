@@ -82,6 +82,6 @@ func (t *sendTarget) firstToAnswer(ctx context.Context) (_ *client.Client, err e
 // abort closes the connections at once, and so ends the unanswered sends.
 func (t *sendTarget) abort() {
 	for _, c := range t.clients {
-		clienthook.Abort(c)
+		clienthook.Of(c).Abort()
 	}
 }

@@ -37,7 +37,7 @@ func TestOneCommandAnswersEachQuestionAboutTasks(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		c, ended := dial(t, b), make(chan error)
 		go func() {
-			ended <- mux.Run(ctx, c, client.ConsumerOptions{Workers: 4, Logger: slog.New(slog.DiscardHandler)})
+			ended <- mux.Work(ctx, c, client.Handlers(4), func(o *client.ConsumerOptions) { o.Logger = slog.New(slog.DiscardHandler) })
 		}()
 		defer func() { stop(); <-ended }()
 		time.Sleep(time.Second)

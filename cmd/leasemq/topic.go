@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -79,7 +80,7 @@ func (a *app) topicUpdate() *cobra.Command {
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
 			limits.setIn(&o, cmd, -1)
 			if rule, ok := turnsPrioritiesOff(cmd, &o); ok {
-				if err := c.SetTopicRules(ctx, args[0], rule); err != nil {
+				if err := plumbing.SetTopicRules(ctx, c, args[0], rule); err != nil {
 					return err
 				} else if o == (client.TopicOptions{}) {
 					return a.done("updated", "topic", args[0])
@@ -167,7 +168,7 @@ func (a *app) listTopics(ctx context.Context, c *client.Client, f client.Backlog
 	if err != nil {
 		return nil, false, err
 	}
-	rules, err := c.TopicRules(ctx)
+	rules, err := plumbing.TopicRules(ctx, c)
 	if err != nil {
 		return nil, false, err
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -31,7 +32,7 @@ type uniqueRulesShown struct {
 
 // read leaves u empty if the broker is too old, or if the topic has just been deleted.
 func (u *uniqueRulesShown) read(ctx context.Context, c *client.Client, topic string) error {
-	rules, err := c.UniqueRules(ctx, topic)
+	rules, err := plumbing.UniqueRules(ctx, c, topic)
 	if errors.Is(err, client.ErrUnsupported) || errors.Is(err, client.ErrTopicNotFound) {
 		return nil
 	}
@@ -67,11 +68,11 @@ right to manage the topic, for a tag that no task declares, or to remove the rul
 				return fmt.Errorf("%w: --unique-for must be whole milliseconds, at most 30 days", client.ErrInvalid)
 			}
 			value, _ := uniqueUntilRule.ParseWord(string(until)) // without the flag, this gives window
-			rules, removed := []client.UniqueRule{{Tag: tag, Until: protocol.UniqueUntil(value), ForMs: uint32(window.Milliseconds())}}, []string(nil)
+			rules, removed := []plumbing.UniqueRule{{Tag: tag, Until: protocol.UniqueUntil(value), ForMs: uint32(window.Milliseconds())}}, []string(nil)
 			if remove {
 				rules, removed = nil, []string{tag}
 			}
-			if err := c.SetUniqueRules(ctx, args[0], rules, removed...); err != nil {
+			if err := plumbing.SetUniqueRules(ctx, c, args[0], rules, removed...); err != nil {
 				return err
 			}
 			return a.done("updated", "topic", args[0])

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
 // wantResult checks the result of a job that is done. If lost is not empty, the result was discarded for that reason.
@@ -256,7 +257,7 @@ func TestWorkMakesRoomForRetriesOrWarns(t *testing.T) {
 		`while next; do say done; done`, "--persistent", "--until-empty")
 	p.wantExit(exitOK)
 	for group, want := range map[string]uint8{"g": 3, "many": 41, "few": 25, "stated": 4} {
-		if rules, err := w.client.GroupRules(within(t), group); err != nil || rules.MaxFailures != want {
+		if rules, err := clienthook.Of(w.client).GroupRules(within(t), group); err != nil || rules.MaxFailures != want {
 			t.Errorf("group %s allows %d failures, want %d; %v", group, rules.MaxFailures, want, err)
 		}
 		if warned := strings.Contains(p.stderr(), "update "+group+" --max-failures"); warned != (want < 25) {
@@ -271,11 +272,11 @@ func TestWorkStatedRules(t *testing.T) {
 	p := w.drain(`ready ',"subscriptions":[{"group":"new"},{"group":"g","rules":{"max-failures":3,"invisible":"60m","ordered":false}},`+
 		`{"topic":"u","group":"new","rules":{"max_failures":3,"ordered":true,"max_total":"90000ms"}}]'; next`,
 		"--persistent", "--workers", "2")
-	created, err := w.client.GroupRules(within(t), "new")
+	created, err := clienthook.Of(w.client).GroupRules(within(t), "new")
 	if err != nil || created.MaxFailures != 3 || !created.Ordered || created.MaxTotalMs != 90_000 || created.MaxExpiries != 5 {
 		t.Errorf("the new group has %+v: %v", created, err)
 	}
-	if kept, err := w.client.GroupRules(within(t), "g"); err != nil || kept.MaxFailures != 7 {
+	if kept, err := clienthook.Of(w.client).GroupRules(within(t), "g"); err != nil || kept.MaxFailures != 7 {
 		t.Errorf("the existing group has %+v: %v", kept, err)
 	}
 	if log := p.stderr(); strings.Count(log, "keeps its rule") != 1 || !strings.Contains(log, "rule=max-failures value=7 stated=3") {
@@ -288,7 +289,7 @@ func TestWorkRaisesTheStatedLimitsOfAnExistingGroup(t *testing.T) {
 	w := newWorkTest(t, "--profile", "jobs", "--hold", "168h")
 	p := w.drain(`ready ',"subscriptions":[{"group":"g","rules":{"max_failures":50,"max_total":"48h","hold":"forever"}}]'; next`,
 		"--persistent")
-	rules, err := w.client.GroupRules(within(t), "g")
+	rules, err := clienthook.Of(w.client).GroupRules(within(t), "g")
 	if err != nil || rules.MaxFailures != 50 || rules.MaxTotalMs != 48*3_600_000 || rules.HoldMs != math.MaxUint64 {
 		t.Errorf("the group has %s: %v", rules.Flags(), err)
 	}
@@ -330,7 +331,7 @@ func TestWorkRefusesBadRules(t *testing.T) {
 			t.Errorf("%s: the log does not say %q at once:\n%s", rules, says, log)
 		}
 	}
-	if _, err := w.client.GroupRules(within(t), "new"); err == nil {
+	if _, err := clienthook.Of(w.client).GroupRules(within(t), "new"); err == nil {
 		t.Error("the group was created without its rules")
 	}
 }

@@ -140,7 +140,7 @@ func (s *story) open(account string, balance int64) {
 func (s *story) send(topic, name string, p payment) (id string) {
 	body, err := json.Marshal(p)
 	must(err)
-	if err := s.client.CreateTopic(s.ctx, topic, 1); !errors.Is(err, client.ErrExists) {
+	if err := s.client.CreateTopicWith(s.ctx, topic, client.TopicOptions{Queues: 1}); !errors.Is(err, client.ErrExists) {
 		must(err)
 	}
 	sent, err := s.client.Producer(client.ProducerOptions{}).Send(s.ctx, &client.Message{Topic: topic, Body: body})

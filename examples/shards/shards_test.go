@@ -35,7 +35,7 @@ func TestProgramRunsJobsOnEveryShard(t *testing.T) {
 			must(t, err)
 			defer shards.Close()
 			for name := range servers {
-				must(t, shards.Client(name).CreateTopic(t.Context(), "orders", 4))
+				must(t, shards.Client(name).CreateTopicWith(t.Context(), "orders", client.TopicOptions{Queues: 4}))
 			}
 			counts, err := run(t.Context(), shards, load{jobs: 100, senders: 8, batch: batch})
 			must(t, err)

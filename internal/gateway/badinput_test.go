@@ -222,7 +222,7 @@ func TestTelemetryStreamThatIsNeverReadIsClosed(t *testing.T) {
 func TestAccessKeysHaveTheRightsOfTheirUsers(t *testing.T) {
 	inWorld(t, func(w *world, _ *testGateway) {
 		const password = "a long password"
-		w.check(w.admin.CreateTopic(w.Context(), testTopic, 1))
+		w.check(w.admin.CreateTopicWith(w.Context(), testTopic, client.TopicOptions{Queues: 1}))
 		w.createGroup(func(*client.GroupOptions) {})
 		admin := w.admin
 		for _, user := range [][2]string{{"root", "manage *"}, {"shop", "send topic:orders"}, {"worker", "consume *"}} {

@@ -25,7 +25,9 @@ func (c *classicClient) openAtEnd() *classicQueue {
 	return &classicQueue{c: c, offset: offset}
 }
 
-func (w *world) createTopic(queues int) { w.check(w.admin.CreateTopic(w.Context(), testTopic, queues)) }
+func (w *world) createTopic(queues int) {
+	w.check(w.admin.CreateTopicWith(w.Context(), testTopic, client.TopicOptions{Queues: queues}))
+}
 
 func TestEachBroadcastingConsumerGetsItsTagsThroughRestarts(t *testing.T) {
 	inWorld(t, func(w *world, g *testGateway) {

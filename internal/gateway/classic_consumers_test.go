@@ -219,7 +219,7 @@ func TestCommitThatTheUnregistrationHasOvertakenStillAcks(t *testing.T) {
 func TestConsumerWhoseRequestsWaitBehindItsSendsKeepsItsJobs(t *testing.T) {
 	inWorld(t, func(w *world, g *testGateway) {
 		q, job := g.runningJob()
-		w.check(w.admin.CreateTopic(w.Context(), "mail", 8))
+		w.check(w.admin.CreateTopicWith(w.Context(), "mail", client.TopicOptions{Queues: 8}))
 		w.wantSuccess(q.c.trySend("makes the topic known", "", "topic", "mail"))
 		w.stopBroker()
 		send := (&remoting.Frame{
@@ -323,7 +323,7 @@ func TestThreadsThatAConsumerAddsGetJobs(t *testing.T) {
 func TestTopicWithTotalOrderDeliversOneJobAtATime(t *testing.T) {
 	for name, setUp := range map[string]func(w *world, g *testGateway) *testGateway{
 		"one queue": func(w *world, g *testGateway) *testGateway {
-			w.check(w.admin.CreateTopic(w.Context(), testTopic, 1))
+			w.check(w.admin.CreateTopicWith(w.Context(), testTopic, client.TopicOptions{Queues: 1}))
 			return g
 		},
 		"one queue for each priority": func(w *world, g *testGateway) *testGateway {
@@ -334,7 +334,7 @@ func TestTopicWithTotalOrderDeliversOneJobAtATime(t *testing.T) {
 			g.client("grpc").sendBodies("creates the topic")
 			g.client("grpc").sendBodies("finds 8 queues")
 			w.check(w.admin.DeleteTopic(w.Context(), testTopic))
-			w.check(w.admin.CreateTopic(w.Context(), testTopic, 1))
+			w.check(w.admin.CreateTopicWith(w.Context(), testTopic, client.TopicOptions{Queues: 1}))
 			time.Sleep(time.Minute)
 			return g
 		},
@@ -362,7 +362,7 @@ func TestTopicWithTotalOrderDeliversOneJobAtATime(t *testing.T) {
 
 func TestFirstSendsToATopicWithOneQueueWaitForTheBroker(t *testing.T) {
 	inWorld(t, func(w *world, g *testGateway) {
-		w.check(w.admin.CreateTopic(w.Context(), testTopic, 1))
+		w.check(w.admin.CreateTopicWith(w.Context(), testTopic, client.TopicOptions{Queues: 1}))
 		c := g.classicClient().with(func(s *classicSettings) { s.orderly = true })
 		time.Sleep(time.Second)
 		w.stopBroker()

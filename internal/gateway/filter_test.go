@@ -21,7 +21,7 @@ func filtered(expression string) *wire.ReceiveRequest {
 
 func TestConsumerWithOtherTagsIsRefusedAndSkipsNothing(t *testing.T) {
 	inWorld(t, func(w *world, g *testGateway) {
-		w.check(w.admin.CreateTopic(w.Context(), testTopic, 1))
+		w.check(w.admin.CreateTopicWith(w.Context(), testTopic, client.TopicOptions{Queues: 1}))
 		old, c := g.consumer("old"), g.consumer("new")
 		send := func(tags ...string) {
 			for _, tag := range tags {
@@ -166,7 +166,7 @@ func TestConsumerOfAnUnsubscribedGroupIsToldSoAndWidensNothing(t *testing.T) {
 // bindWithTag binds testGroup to a new testTopic.
 func (w *world) bindWithTag(tag string) {
 	w.createGroup(func(*client.GroupOptions) {})
-	w.check(w.admin.CreateTopic(w.Context(), testTopic, 1))
+	w.check(w.admin.CreateTopicWith(w.Context(), testTopic, client.TopicOptions{Queues: 1}))
 	_, err := w.admin.Subscribe(w.Context(), testGroup, testTopic, client.SubscribeOptions{Tags: []string{tag}})
 	w.check(err)
 }

@@ -205,7 +205,7 @@ func TestPrioritiesMapToThreeLevels(t *testing.T) {
 		}
 		r := receiveRequest(time.Hour, time.Second)
 		r.Max = 1
-		w.check(w.admin.CreateTopic(w.Context(), testTopic, 1))
+		w.check(w.admin.CreateTopicWith(w.Context(), testTopic, client.TopicOptions{Queues: 1}))
 		send(0)
 		send(9)
 		w.wantBodies(c.receiveAll(r), "0", "9")

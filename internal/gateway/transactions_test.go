@@ -185,7 +185,7 @@ func (w *world) restartBroker(offset time.Duration) {
 func TestTransactionThatWasNeverCommittedBecomesADeadLetter(t *testing.T) {
 	inWorld(t, func(w *world, g *testGateway) {
 		ctx, c := w.Context(), g.client("sender")
-		w.check(w.admin.CreateTopic(ctx, testTopic, 1))
+		w.check(w.admin.CreateTopicWith(ctx, testTopic, client.TopicOptions{Queues: 1}))
 		_, checks := c.start(producerSettings())
 		c.send(c.half("rolled back by a check"))
 		w.wantOK(c.end((<-checks).Transaction, rollBack))

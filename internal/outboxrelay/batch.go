@@ -237,15 +237,13 @@ func messagesOf(jobs []job) []*client.Message {
 	return messages
 }
 
-var sendInKeyOrder = clienthook.SendInKeyOrder.(func(*client.Producer, context.Context, string, []*client.Message) []client.SendResult)
-
 // sendRound sends as many jobs at once as the order of their keys allows, and returns the rest. It returns an error if a
 // job must be sent again.
 func (r *Relay) sendRound(ctx context.Context, b *batch, jobs []job) (rest []job, failure error) {
 	round, rest := firstOfEachKey(jobs)
 	var results []client.SendResult
 	if len(rest) > len(round)/4 { // otherwise SendBatch is faster, because it can have several requests in flight
-		results = sendInKeyOrder(r.producer, ctx, b.topic, messagesOf(jobs))
+		results = clienthook.Of(r.producer).SendInKeyOrder(ctx, b.topic, messagesOf(jobs))
 		round, rest = jobs[:len(results)], jobs[len(results):]
 	} else {
 		results, _ = r.producer.SendBatch(ctx, b.topic, messagesOf(round))

@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -109,7 +110,7 @@ func (r *Relay) watchTopicRules(ctx context.Context, c *client.Client) {
 			continue
 		}
 		topics, err := c.ListTopics(ctx)
-		rules, rulesErr := c.TopicRules(ctx)
+		rules, rulesErr := plumbing.TopicRules(ctx, c)
 		if err = errors.Join(err, rulesErr); err != nil && !errors.Is(err, client.ErrNotAllowed) {
 			continue
 		}

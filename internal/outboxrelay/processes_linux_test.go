@@ -306,7 +306,7 @@ func TestFrozenRelay(t *testing.T) {
 	program := build(t)
 	testdb.Each(t, func(t *testing.T, server *testdb.Server) {
 		d := deploy(t, server, program, 1)
-		must(t, d.client.CreateTopic(t.Context(), "t", 1))
+		must(t, d.client.CreateTopicWith(t.Context(), "t", client.TopicOptions{Queues: 1}))
 		frozen := d.startRelayProcess()
 		d.awaitLog("this relay is active", 1)
 		standby := d.startRelayProcess()
@@ -329,7 +329,7 @@ func TestFrozenRelay(t *testing.T) {
 		d.awaitWaiting()
 		d.expectBodies("t", want...)
 		must(t, d.client.DeleteTopic(t.Context(), "t")) // the broker forgets the keys, as it would during a long freeze
-		must(t, d.client.CreateTopic(t.Context(), "t", 1))
+		must(t, d.client.CreateTopicWith(t.Context(), "t", client.TopicOptions{Queues: 1}))
 		must(t, frozen.Process.Signal(syscall.SIGCONT))
 		d.awaitLog("standing by", 2)
 		must(t, standby.Process.Signal(syscall.SIGTERM))

@@ -99,7 +99,7 @@ func openTransaction(t *testing.T, s *shop) {
 }
 
 func invalidRows(t *testing.T, s *shop) {
-	must(t, s.client.CreateTopic(t.Context(), "t", 1))
+	must(t, s.client.CreateTopicWith(t.Context(), "t", client.TopicOptions{Queues: 1}))
 	cases := []struct{ topic, message, reason string }{
 		{"t", `{"order_key": "k", "body": `, "invalid JSON"},
 		{"t", `null`, "a JSON object"},
@@ -164,7 +164,7 @@ func forbiddenTopic(t *testing.T, s *shop) {
 		must(t, err)
 		return right
 	}
-	must(t, errors.Join(s.client.CreateTopic(t.Context(), "open", 1), s.client.CreateTopic(t.Context(), "closed", 1)))
+	must(t, errors.Join(s.client.CreateTopicWith(t.Context(), "open", client.TopicOptions{Queues: 1}), s.client.CreateTopicWith(t.Context(), "closed", client.TopicOptions{Queues: 1})))
 	must(t, s.client.AddUser(t.Context(), "root", "root", right("manage *")))
 	admin, err := s.dialAs("root")(t.Context())
 	must(t, err)

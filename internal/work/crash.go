@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
 // When a persistent process dies, any job that it was running can be the cause. A job that ran alone fails. Several
@@ -55,6 +56,6 @@ func (r *runner) reachesLossLimit(ctx context.Context, d *client.Delivery) bool 
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	rules, err := r.client.GroupRules(ctx, d.Group())
+	rules, err := clienthook.Of(r.client).GroupRules(ctx, d.Group())
 	return err == nil && rules.MaxSessionLosses != math.MaxUint8 && d.SessionLosses+1 >= int(rules.MaxSessionLosses)
 }

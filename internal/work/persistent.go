@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
 // child is the conversation with one persistent process.
@@ -248,7 +249,7 @@ func (c *child) handle(ctx context.Context, l *lease) error {
 	defer c.leases.add(l)()
 	fields := newJobLine(number, d, body)
 	if l.steps != nil {
-		fields.NextIsNew, fields.StepRecovery = l.steps.attempt.NextIsNew(), d.HasStepRecovery
+		fields.NextIsNew, fields.StepRecovery = l.steps.attempt.NextIsNew(), clienthook.Of(d).StepSupport().HasRecovery
 		_, fields.AtGroupLimit = l.steps.attempt.Tries()
 	}
 	line := encodeLine(fields)

@@ -7,6 +7,7 @@ import (
 	"os"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
 // A result or output that cannot be stored is logged, and never changes the outcome: the job's work is done.
@@ -32,7 +33,7 @@ func (r *runner) attachResult(l *lease, line *report) {
 }
 
 func (r *runner) discardResult(l *lease, reason string) {
-	l.DiscardResult(reason)
+	clienthook.Of(l.Delivery).DiscardResult(reason)
 	r.Logger.Warn("a job is done, but its result is discarded", "message", l.ID, "error", reason)
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/work/attempt"
 )
 
@@ -40,7 +41,7 @@ func (r *runner) withSteps(h handler, declared stepTags) handler {
 			}
 			return h(ctx, l)
 		}
-		if l.NeedsStepRecovery && !declared.hasRecovery {
+		if clienthook.Of(l.Delivery).StepSupport().NeedsRecovery && !declared.hasRecovery {
 			return r.decline(l, errors.New("the job has steps that this worker's library is too old for"))
 		}
 		a, err := attempt.Begin(ctx, l.Delivery, func(why error) error { return r.decline(l, why) })

@@ -123,10 +123,10 @@ func Run(ctx context.Context, c *client.Client, o Options) error {
 		return err
 	}
 	defer g.close()
-	clienthook.ShareWill(c, g.will.share)
+	clienthook.Of(c).ShareWill(g.will.share)
 	// A proxy may have no room for the will's connection, and a sidecar may end before it has passed the will on.
 	if !o.BehindProxy {
-		clienthook.AvoidWillBehindProxy(c)
+		clienthook.Of(c).AvoidWillBehindProxy()
 	}
 	r := &runner{Options: o, client: c, guard: g}
 	// Variables of an outer "leasemq work" describe another job.

@@ -52,7 +52,7 @@ func main() {
 		time.Sleep(rand.N(time.Second)) // lets a kill fall between the effect and the ack
 		return d.ID.String(), err
 	})
-	if err := mux.Run(ctx, c, client.ConsumerOptions{Workers: 16, CloseGrace: 4 * time.Second}); err != nil {
+	if err := mux.Work(ctx, c, client.Handlers(16), func(o *client.ConsumerOptions) { o.CloseGrace = 4 * time.Second }); err != nil {
 		log.Fatal(err)
 	}
 }

@@ -38,7 +38,7 @@ func CloseAll(clients []*client.Client) {
 
 // NeedTopic creates a topic unless it exists.
 func NeedTopic(ctx context.Context, c *client.Client, topic string, queues int) error {
-	err := c.CreateTopic(ctx, topic, queues)
+	err := c.CreateTopicWith(ctx, topic, client.TopicOptions{Queues: queues})
 	if refusal, ok := errors.AsType[*client.StatusError](err); err == nil || ok && refusal.Status == protocol.TopicExists {
 		return nil
 	}

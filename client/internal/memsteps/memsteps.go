@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -153,8 +154,8 @@ var kindOfOp = [...]protocol.StepKind{
 	protocol.SaveFailure: protocol.StepRun, protocol.AwaitSignalKeepOpen: protocol.StepWait,
 }
 
-// Change implements client.Delivery.ChangeSteps for valid changes.
-func (s *Store) Change(changes []client.StepChange) (results []protocol.StepResult, full bool, err error) {
+// Change applies valid changes as the broker does.
+func (s *Store) Change(changes []plumbing.StepChange) (results []protocol.StepResult, full bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, x := range changes {
@@ -192,7 +193,7 @@ func (s *Store) Change(changes []client.StepChange) (results []protocol.StepResu
 	return results, s.isFull(), nil
 }
 
-func (s *Store) add(key rowKey, x client.StepChange) (r *row, err error) {
+func (s *Store) add(key rowKey, x plumbing.StepChange) (r *row, err error) {
 	gather := s.byKey[rowKey{protocol.StepGather, x.Name, ""}]
 	switch {
 	case !x.Op.AddsStep(), x.Op == protocol.AddChild && gather == nil:

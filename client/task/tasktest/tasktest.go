@@ -9,7 +9,7 @@
 //
 // Jobs run on the test's goroutine, one at a time, in the order in which they were sent. Arguments and results pass
 // through the real encoding, and middleware runs. Retries, rejections, results, output and checkpoints behave as on a
-// broker whose groups [task.Mux.Run] has created with the default profile, but back-offs take no time.
+// broker whose groups [task.Mux.Work] has created with the default profile, but back-offs take no time.
 //
 // A job with steps is suspended and started again as on a broker, so a test reveals effects outside its steps. Its sleeps
 // and time-outs end only in [Queue.DrainDelayed] and [Queue.Wait].
@@ -56,7 +56,7 @@ type Queue struct {
 
 	t       testing.TB
 	mux     *task.Mux
-	handler func() client.Handler // builds the middleware once, as Mux.Run does
+	handler func() client.Handler // builds the middleware once, as Mux.Work does
 	clock   memsteps.Clock
 
 	mu      sync.Mutex

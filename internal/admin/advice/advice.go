@@ -32,7 +32,7 @@ type Advice struct {
 	Command string   `json:"command,omitempty"`
 	// Notes are further conclusions from the measurements.
 	Notes []Note `json:"notes"`
-	// Rules has the changed settings for client.Client.UpdateGroup, and zeros for the others.
+	// Rules has the changed settings for plumbing.UpdateGroup, and zeros for the others.
 	Rules client.GroupRules `json:"-"`
 }
 

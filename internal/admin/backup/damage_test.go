@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/testing/badsector"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -29,7 +30,7 @@ type dying struct {
 func startDying(t *testing.T) *dying {
 	d := &dying{dir: t.TempDir()}
 	d.running = startChanged(t, d.dir, func(o *broker.Options) { o.FS, o.SnapshotBytes = d.pages.On(mmaplog.OS), 1<<30 })
-	must(t, d.CreateTopic(within(t), "t", 1))
+	must(t, d.CreateTopicWith(within(t), "t", client.TopicOptions{Queues: 1}))
 	return d
 }
 

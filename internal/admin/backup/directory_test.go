@@ -15,7 +15,7 @@ import (
 func backedUp(t *testing.T) (r *running, dir string) {
 	t.Helper()
 	r, dir = start(t, t.TempDir()), t.TempDir()
-	must(t, r.CreateTopic(within(t), "t", 1))
+	must(t, r.CreateTopicWith(within(t), "t", client.TopicOptions{Queues: 1}))
 	r.send(make([]string, 80)...)
 	r.backUp(dir, Options{})
 	return r, dir

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
@@ -15,7 +16,7 @@ import (
 func TestInterruptedAtEveryStep(t *testing.T) {
 	testsize.NeedTime(t)
 	r := start(t, testdir.New(t))
-	if err := r.CreateTopic(within(t), "t", 1); err != nil {
+	if err := r.CreateTopicWith(within(t), "t", client.TopicOptions{Queues: 1}); err != nil {
 		t.Fatal(err)
 	}
 	names := func(from, to int) (list []string) {

@@ -10,6 +10,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/inspect"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 )
 
@@ -32,7 +33,7 @@ func (l *ledger) note(set map[string]bool, name string) {
 func TestBackupUnderLoad(t *testing.T) {
 	t.Parallel()
 	r, ctx := startWith(t, testdir.New(t), broker.Retention{Bytes: 256 << 10}), within(t)
-	if err := r.CreateTopic(ctx, "t", 3); err != nil {
+	if err := r.CreateTopicWith(ctx, "t", client.TopicOptions{Queues: 3}); err != nil {
 		t.Fatal(err)
 	}
 	r.send("first")
@@ -138,7 +139,7 @@ func TestBackupUnderLoad(t *testing.T) {
 			t.Fatal(err)
 		}
 		again := start(t, data)
-		if errs, err := again.Recall(within(t), "t", mustDelayed(t, &later)); err != nil || errs[0] != nil {
+		if errs, err := clienthook.Of(again.Client).Recall(within(t), "t", mustDelayed(t, &later)); err != nil || errs[0] != nil {
 			t.Errorf("the delayed message: %v, %v", errs, err)
 		}
 		endSessions(again)

@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/storage/journal"
 )
 
@@ -32,7 +33,7 @@ func TestRestoreWaitsForALaterEpoch(t *testing.T) {
 func small(t *testing.T) (dir string, stream []byte) {
 	t.Helper()
 	r := start(t, t.TempDir())
-	if err := r.CreateTopic(within(t), "t", 1); err != nil {
+	if err := r.CreateTopicWith(within(t), "t", client.TopicOptions{Queues: 1}); err != nil {
 		t.Fatal(err)
 	}
 	r.send("a", "b", "c")
@@ -235,7 +236,7 @@ func TestReadersLeaveTheCommitOfARunningBackupAlone(t *testing.T) {
 func TestReadersFollowABackupThatReplacesTheirFiles(t *testing.T) {
 	t.Parallel()
 	r := start(t, t.TempDir())
-	must(t, r.CreateTopic(within(t), "t", 1))
+	must(t, r.CreateTopicWith(within(t), "t", client.TopicOptions{Queues: 1}))
 	dir, sent := t.TempDir(), 0
 	sentBy := map[uint32]int{} // by the checksum of a backup's last record
 	update := func() {

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -24,7 +24,7 @@ func TestASnapshotIsCopiedWithTheSegmentOfItsLastRecord(t *testing.T) {
 		{"a snapshot at the start of a segment", false, true, false, 2*segment + mmaplog.FirstPosition, []uint64{1, 2, 4}},
 		{"an unrelated log", false, false, true, segment + 1000, []uint64{0, 1, 2, 3, 4}},
 	} {
-		s := &source{Backup: new(client.Backup), otherLeader: x.otherLeader}
+		s := &source{Backup: new(plumbing.Backup), otherLeader: x.otherLeader}
 		s.SegmentBytes, s.Position, s.Continues = segment, 4*segment+1000, x.continues
 		s.Snapshots = []protocol.SnapshotFile{{Position: x.snapshot, Bytes: 100}}
 		parts, dir := s.parts(), &target{have: map[string]entry{}}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -38,7 +39,7 @@ const readAhead = 2
 
 // source is a backup that the broker has begun, from which the files are read.
 type source struct {
-	*client.Backup
+	*plumbing.Backup
 	o        Options
 	began    time.Time
 	read     int64
@@ -57,7 +58,7 @@ func begin(ctx context.Context, c *client.Client, older *Manifest, o Options) (*
 	}
 	ctx, cancel := context.WithTimeout(ctx, max(o.Within, time.Minute)) // the broker may wait for its disk
 	defer cancel()
-	b, err := c.BeginBackup(ctx, request)
+	b, err := plumbing.BeginBackup(ctx, c, request)
 	if err != nil {
 		return nil, err
 	}

@@ -176,7 +176,7 @@ func (r *rig) cover() {
 	r.t.Helper()
 	for range 2 {
 		r.n++
-		if err := r.c.CreateTopic(r.t.Context(), fmt.Sprint("cover", r.n), 1); err != nil {
+		if err := r.c.CreateTopicWith(r.t.Context(), fmt.Sprint("cover", r.n), client.TopicOptions{Queues: 1}); err != nil {
 			r.t.Fatal(err)
 		}
 		r.snapshot()
@@ -356,8 +356,7 @@ func idOf(t testing.TB, s string) codec.MessageID {
 
 // keepNothing lets the messages of a topic expire although it has no group.
 func (r *rig) keepNothing(topic string) {
-	call := clienthook.RoundTrip.(func(context.Context, *client.Client, protocol.Opcode, protocol.Body, protocol.Body) error)
-	if err := call(context.Background(), r.c, protocol.OpNoteBroadcast, &protocol.NameRequest{Name: topic}, nil); err != nil {
+	if err := clienthook.Of(r.c).Call(context.Background(), protocol.OpNoteBroadcast, nil, &protocol.NameRequest{Name: topic}, nil); err != nil {
 		r.t.Error(err)
 	}
 }

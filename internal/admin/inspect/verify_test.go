@@ -14,6 +14,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/admin/inspect"
 	"github.com/leasemq/leasemq/internal/storage/indexsum"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 )
 
@@ -540,14 +541,14 @@ func TestGroupsThatWorkInOtherWays(t *testing.T) {
 	r := newRig(t, nil)
 	ctx := t.Context()
 	for name, rules := range map[string]client.GroupRules{"shares": {Assigned: true}, "lines": {Ordered: true}, "few": {MaxPerKey: 2, MaxKeyRate: 5}} {
-		if err := r.c.CreateGroup(ctx, name, rules); err != nil {
+		if err := plumbing.CreateGroup(ctx, r.c, name, rules); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if err := r.c.SetKeyLimit(ctx, "few", "customer 1", client.KeyLimit{Running: 1, PerSecond: client.NoKeyLimit}); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.c.CreateTopic(ctx, "orders", 4); err != nil {
+	if err := r.c.CreateTopicWith(ctx, "orders", client.TopicOptions{Queues: 4}); err != nil {
 		t.Fatal(err)
 	}
 	owner, lines, few := r.register("shares"), r.register("lines"), r.register("few")

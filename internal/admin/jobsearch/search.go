@@ -272,7 +272,7 @@ func (s *search) uniqueKeysIn(topic string) (keys []string) {
 func (s *search) openTopic(ctx context.Context, t *client.TopicInfo) (queues []queue, err error) {
 	for _, key := range s.uniqueKeysIn(t.Name) {
 		s.restartTimer()
-		m, err := s.client.FindMessageByKey(ctx, t.Name, key)
+		m, err := s.client.FindJob(ctx, client.JobRef{Topic: t.Name, UniqueKey: key})
 		if err == nil {
 			s.add(client.DelayedID{ID: m.ID, Handle: m.Delayed.Handle}, m.BornAt)
 		} else if e, ok := errors.AsType[*client.StatusError](err); !errors.Is(err, client.ErrMessageNotFound) &&

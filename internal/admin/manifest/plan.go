@@ -13,6 +13,8 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/state/access"
 	"github.com/leasemq/leasemq/internal/state/sites"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -184,7 +186,7 @@ func (p *planner) planTopic(t topic) {
 			err = p.client.UpdateTopicWith(ctx, t.name, o)
 		}
 		if err == nil && len(changed) > 0 {
-			err = p.client.SetTopicRules(ctx, t.name, changed...)
+			err = plumbing.SetTopicRules(ctx, p.client, t.name, changed...)
 		}
 		return err
 	}
@@ -221,7 +223,7 @@ func (p *planner) planGroup(ctx context.Context, g group) error {
 	switch {
 	case errors.Is(err, client.ErrGroupNotFound):
 		c.Action, have, want = create, rulesOfNewGroup(protocol.GroupRules{}), rulesOfNewGroup(g.rules)
-		c.run = func(ctx context.Context) error { return p.client.CreateGroup(ctx, g.name, g.rules) }
+		c.run = func(ctx context.Context) error { return plumbing.CreateGroup(ctx, p.client, g.name, g.rules) }
 	case err != nil:
 		return err
 	default:
@@ -233,7 +235,7 @@ func (p *planner) planGroup(ctx context.Context, g group) error {
 			p.warn("the rate of group %s counts per %s, because the group keeps its rate-per", g.name,
 				protocol.TextOfMs(uint64(want.RatePerMs)))
 		}
-		c.run = func(ctx context.Context) error { return p.client.UpdateGroup(ctx, g.name, g.rules) }
+		c.run = func(ctx context.Context) error { return plumbing.UpdateGroup(ctx, p.client, g.name, g.rules) }
 	}
 	if err := want.Validate(); err != nil {
 		p.add(g.line, "group %s: %s", g.name, reason(err))
@@ -277,7 +279,7 @@ func (p *planner) planBinding(ctx context.Context, group string, b binding, boun
 		var matched []string
 		var count int
 		err := p.broker.within(ctx, func(ctx context.Context) (err error) {
-			matched, count, err = p.client.MatchFilter(ctx, group, b.name, b.tags...)
+			matched, count, err = clienthook.Of(p.client).MatchFilter(ctx, group, b.name, b.tags...)
 			return err
 		})
 		if err != nil {
@@ -318,7 +320,7 @@ func (p *planner) planBinding(ctx context.Context, group string, b binding, boun
 // warnIfUnsubscribed warns about a binding that exists but delivers nothing. A file without tags leaves it that way.
 func (p *planner) warnIfUnsubscribed(ctx context.Context, group, topic string) error {
 	return p.broker.within(ctx, func(ctx context.Context) error {
-		matched, all, err := p.client.MatchFilter(ctx, group, topic, codec.UnsubscribedTag)
+		matched, all, err := clienthook.Of(p.client).MatchFilter(ctx, group, topic, codec.UnsubscribedTag)
 		if _, refused := errors.AsType[*client.StatusError](err); err != nil && !refused { // the topic may be gone
 			return fmt.Errorf("reading the filter of group %s on topic %s: %w", group, topic, err)
 		}

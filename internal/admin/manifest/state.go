@@ -7,6 +7,8 @@ import (
 	"fmt"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -17,14 +19,14 @@ func (b Broker) readTopics(ctx context.Context) (map[string]topicState, error) {
 		if err != nil {
 			return err
 		}
-		rules, err := b.Client.TopicRules(ctx)
+		rules, err := plumbing.TopicRules(ctx, b.Client)
 		if err != nil {
 			return err
 		}
 		for _, t := range list {
 			state := topicState{queues: cmp.Or(uint16(rules[t.ID].LevelQueues), t.Queues), uniqueKeyMs: t.UniqueKeyMs, rules: rules[t.ID]}
 			if state.rules.UniqueUntil != protocol.UniqueUntilWindow {
-				unique, err := b.Client.UniqueRules(ctx, t.Name)
+				unique, err := plumbing.UniqueRules(ctx, b.Client, t.Name)
 				if err != nil && !errors.Is(err, client.ErrUnsupported) && !errors.Is(err, client.ErrTopicNotFound) {
 					return err
 				}
@@ -43,7 +45,7 @@ func (b Broker) readTopics(ctx context.Context) (map[string]topicState, error) {
 // readGroup returns the rules of a group and the topics that it is bound to. The error may be client.ErrGroupNotFound.
 func (b Broker) readGroup(ctx context.Context, name string) (rules protocol.GroupRules, topics []string, err error) {
 	err = b.within(ctx, func(ctx context.Context) (err error) {
-		if rules, err = b.Client.GroupRules(ctx, name); err == nil {
+		if rules, err = clienthook.Of(b.Client).GroupRules(ctx, name); err == nil {
 			topics, err = b.Client.Subscriptions(ctx, name)
 		}
 		return err

@@ -8,6 +8,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/summary"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/text/timetext"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -89,7 +90,7 @@ func ReadDetails(ctx context.Context, c *client.Client, m *client.MessageStatus)
 		}
 		d.Views, d.Histories = append(d.Views, view), append(d.Histories, history)
 	}
-	hidden, err := c.HiddenGroups(ctx)
+	hidden, err := clienthook.Of(c).HiddenGroups(ctx)
 	if err != nil {
 		return nil, err
 	}

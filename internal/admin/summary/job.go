@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
 // ExplainNotFound returns err, which is the error of a lookup of the message id, or nil. If the message was not found, it
@@ -19,7 +20,7 @@ func ExplainJobNotFound(ctx context.Context, c *client.Client, ref client.JobRef
 	if !errors.Is(err, client.ErrMessageNotFound) {
 		return err
 	}
-	switch job, unknown := c.PollJob(ctx, ref, 0); {
+	switch job, unknown := clienthook.Of(c).PollJob(ctx, ref, 0); {
 	case unknown != nil:
 	case job.HasResult:
 		return fmt.Errorf("%w: the message was deleted, but the job is done, and %s its result", err, howToRead)

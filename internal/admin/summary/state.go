@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
 // StateName returns the name that people see for a state that the broker reports. The broker reports ready, retrying
@@ -34,7 +35,7 @@ func StateOf(
 	case stored != nil && stored.OrderKey() == "":
 		return "ready"
 	}
-	switch view, err := c.PollJob(ctx, client.JobRef{Topic: m.Topic, Group: job.Group, ID: m.ID}, 0); {
+	switch view, err := clienthook.Of(c).PollJob(ctx, client.JobRef{Topic: m.Topic, Group: job.Group, ID: m.ID}, 0); {
 	case err != nil && !errors.Is(err, client.ErrGroupMode): // an assigned group blocks no job
 		return "ready or blocked"
 	case view.State == "blocked":

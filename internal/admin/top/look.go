@@ -20,6 +20,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/summary"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 )
 
 // List selects one of the lists of a group.
@@ -99,7 +100,7 @@ func Ask(ctx context.Context, c *client.Client, q Question) (*Look, error) {
 	}
 	if q.Group == "" {
 		if l.Groups, err = c.ListGroups(ctx); err == nil {
-			l.Stalled, err = c.StalledConsumers(ctx)
+			l.Stalled, err = plumbing.StalledConsumers(ctx, c)
 		}
 		if err == nil {
 			l.Unread, err = summary.Unread(ctx, c, l.Backlog)

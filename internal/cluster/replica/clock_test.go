@@ -31,7 +31,7 @@ func (s *story) sendDelayed(delay time.Duration) {
 func (s *story) electAfterReboot(skew time.Duration) {
 	wrong, other := s.others(s.first)[0], s.others(s.first)[1]
 	other.kill()
-	must(s.t, s.CreateTopic(s.ctx, "later", 1)) // only the wrong node has this entry, so only it can win
+	must(s.t, s.CreateTopicWith(s.ctx, "later", client.TopicOptions{Queues: 1})) // only the wrong node has this entry, so only it can win
 	s.losePower(s.first, wrong)
 	wrong.skew = skew
 	wrong.start()

@@ -188,7 +188,7 @@ func TestActionLogClaimsNoSuccessBeforeTheCommit(t *testing.T) {
 				defer cancel()
 				s.net.isolate(s.first)
 				go pinned.Producer(client.ProducerOptions{Create: true, RetryFor: -1}).Send(ctx, &client.Message{Topic: "implicit"})
-				if err := pinned.CreateTopic(ctx, "explicit", 1); err == nil {
+				if err := pinned.CreateTopicWith(ctx, "explicit", client.TopicOptions{Queues: 1}); err == nil {
 					t.Fatal("a leader without a majority has created a topic")
 				}
 				if leaves {

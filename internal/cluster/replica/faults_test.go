@@ -37,7 +37,7 @@ func tell(t *testing.T, change func(*cluster), run func(*testing.T, *story)) {
 		s := &story{cluster: newCluster(t, seed, 3, change), ctx: t.Context()}
 		s.Client = s.dial(s.connect)
 		s.producer = s.Producer(client.ProducerOptions{Compression: client.CompressNone})
-		must(t, s.CreateTopic(s.ctx, topic, 1))
+		must(t, s.CreateTopicWith(s.ctx, topic, client.TopicOptions{Queues: 1}))
 		must(t, s.CreateGroupWith(s.ctx, "g", client.GroupOptions{
 			Invisible: time.Minute, Heartbeat: 500 * time.Millisecond, SessionTimeout: 6 * time.Second,
 		}))

@@ -8,6 +8,8 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -23,7 +25,7 @@ func (s *story) writeVersion11(prefix string) {
 	batch, err := session.Pop(s.ctx, client.PopOptions{Topic: name})
 	must(t, err)
 	d := batch.Deliveries[0]
-	_, _, err = d.ChangeSteps(s.ctx, []client.StepChange{
+	_, _, err = clienthook.Of(d).ChangeSteps(s.ctx, []plumbing.StepChange{
 		{Op: protocol.SaveValue, Name: "first", Value: []byte("kept")}, {Op: protocol.BeginGather, Name: "g"},
 		{Op: protocol.AddChild, Name: "g", Child: &client.Message{Topic: name}}, {Op: protocol.AwaitChildren, Name: "g"},
 	})

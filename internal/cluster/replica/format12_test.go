@@ -8,6 +8,8 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -26,7 +28,7 @@ func (s *story) writeVersion12(prefix string) {
 	for _, d := range batch.Deliveries {
 		_, err = s.SignalWithKey(s.ctx, client.JobRef{ID: d.ID}, "chat", "1", []byte("hello"))
 		must(t, err)
-		_, _, err = d.ChangeSteps(s.ctx, []client.StepChange{
+		_, _, err = clienthook.Of(d).ChangeSteps(s.ctx, []plumbing.StepChange{
 			{Op: protocol.SaveFailure, Name: "charge", Value: []byte("declined")}, {Op: protocol.AwaitSignal, Name: "turn", Key: "chat"},
 			{Op: protocol.SaveValue, Name: "last"},
 		})

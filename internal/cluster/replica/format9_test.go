@@ -16,6 +16,8 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/storage/snapshot"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -67,7 +69,7 @@ func TestWriteArchive(t *testing.T) {
 
 // recordBackup has the leader write a BACKUP record.
 func (s *story) recordBackup() {
-	b, err := s.BeginBackup(s.ctx, protocol.BeginBackupRequest{})
+	b, err := plumbing.BeginBackup(s.ctx, s.Client, protocol.BeginBackupRequest{})
 	must(s.t, err)
 	must(s.t, b.End(s.ctx))
 }
@@ -177,7 +179,7 @@ func (s *story) wantVersion9(prefix string) {
 	}
 
 	name = prefix + "fair"
-	if rules, err := s.GroupRules(s.ctx, name); err != nil || !rules.Fair {
+	if rules, err := clienthook.Of(s.Client).GroupRules(s.ctx, name); err != nil || !rules.Fair {
 		t.Errorf("the group %s has the rules %+v, %v", name, rules, err)
 	}
 	if _, d := s.takeJob(name); d.OrderKey() != "ready" {

@@ -135,7 +135,7 @@ type load struct {
 func (c *cluster) startLoad() *load {
 	l := &load{ledger: &ledger{t: c.t, sent: map[string]*sentMessage{}}, c: c, admin: c.dial(c.connect)}
 	ctx := c.t.Context()
-	must(c.t, l.admin.CreateTopic(ctx, topic, 2))
+	must(c.t, l.admin.CreateTopicWith(ctx, topic, client.TopicOptions{Queues: 2}))
 	working, stopWorking := context.WithCancel(ctx)
 	sending, stopSending := context.WithCancel(ctx)
 	l.stopWorking, l.stopSending = stopWorking, stopSending

@@ -37,7 +37,7 @@ func (s *story) fill(kib int) {
 // createFiller creates the topic filler, with a group that keeps nothing, unless it exists.
 func (s *story) createFiller() {
 	s.t.Helper()
-	if s.CreateTopic(s.ctx, "filler", 8) == nil {
+	if s.CreateTopicWith(s.ctx, "filler", client.TopicOptions{Queues: 8}) == nil {
 		must(s.t, s.CreateGroupWith(s.ctx, "filler", client.GroupOptions{}))
 		_, err := s.Subscribe(s.ctx, "filler", "filler", client.SubscribeOptions{Tags: []string{codec.UnsubscribedTag}})
 		must(s.t, err)
@@ -221,7 +221,7 @@ func TestSingleBrokerBecomesAClusterAndGrowsToFive(t *testing.T) {
 			must(t, err)
 			t.Cleanup(func() { s.Close() })
 			s.producer = s.Producer(client.ProducerOptions{})
-			must(t, s.CreateTopic(s.ctx, topic, 1))
+			must(t, s.CreateTopicWith(s.ctx, topic, client.TopicOptions{Queues: 1}))
 			must(t, s.CreateGroupWith(s.ctx, "g", client.GroupOptions{Invisible: time.Hour}))
 			s.send("single")
 			s.fill(400)

@@ -32,7 +32,7 @@ func (c *cluster) startOutcomes() *outcomes {
 		c: c, admin: c.dial(c.connect), returned: map[client.MessageID]bool{}, told: map[client.MessageID]client.Ending{},
 	}
 	ctx := c.t.Context()
-	must(c.t, o.admin.CreateTopic(ctx, outcomesName, 1))
+	must(c.t, o.admin.CreateTopicWith(ctx, outcomesName, client.TopicOptions{Queues: 1}))
 	must(c.t, o.admin.CreateGroupWith(ctx, outcomesName, client.GroupOptions{
 		Invisible: time.Hour, Heartbeat: time.Second, SessionTimeout: 6 * time.Second, BackOff: client.BackOffNone,
 		MaxExpiries: 200, MaxSessionLosses: 200, Stalled: 5 * time.Second, OnStalled: client.OnStalledRelease,
@@ -118,7 +118,7 @@ func (o *outcomes) send(ctx context.Context) {
 		recent = append(recent[max(len(recent)-8, 0):], sent.ID)
 		if rnd.intN(2) == 0 {
 			id := recent[rnd.intN(len(recent))]
-			if jobs, _ := o.admin.CancelMessage(ctx, id, outcomesName); len(jobs) == 1 && jobs[0].Cancelled {
+			if jobs, _ := o.admin.CancelJob(ctx, client.JobRef{ID: id, Group: outcomesName}); len(jobs) == 1 && jobs[0].Cancelled {
 				o.tell(id, client.EndingCancelled)
 			}
 		}
@@ -129,7 +129,7 @@ func (o *outcomes) send(ctx context.Context) {
 func (o *outcomes) lookUp(ctx context.Context, id client.MessageID) {
 	var before client.Ending
 	o.locked(func() { before = o.told[id] })
-	if m, err := o.admin.FindMessage(ctx, id); err == nil && (before != "" || m.Groups[0].Ending != "") {
+	if m, err := o.admin.FindJob(ctx, client.JobRef{ID: id}); err == nil && (before != "" || m.Groups[0].Ending != "") {
 		o.tell(id, m.Groups[0].Ending)
 	}
 }
@@ -173,13 +173,13 @@ func TestEndingsSurviveAFailOver(t *testing.T) {
 		done, cancelled := s.send("done"), s.send("cancelled")
 		session := s.register(s.Client)
 		s.ack(session, s.pop(session)[:1])
-		_, err := s.CancelMessage(s.ctx, cancelled.ID, "g")
+		_, err := s.CancelJob(s.ctx, client.JobRef{ID: cancelled.ID, Group: "g"})
 		must(t, err)
 		s.failOvers(func() {
 			for id, want := range map[client.MessageID]client.Ending{
 				done.ID: client.EndingDone, cancelled.ID: client.EndingCancelled,
 			} {
-				m, err := s.FindMessage(s.ctx, id)
+				m, err := s.FindJob(s.ctx, client.JobRef{ID: id})
 				if must(t, err); m.Groups[0].Ending != want {
 					t.Errorf("the ending is %q, want %q", m.Groups[0].Ending, want)
 				}

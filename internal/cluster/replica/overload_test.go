@@ -99,7 +99,7 @@ func TestGuardsDoNoHarmUnderOverload(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			tell(t, func(c *cluster) { withWatermark(1 << 30)(c); c.options.Verify = false }, func(t *testing.T, s *story) {
 				s.sendBacklog()
-				must(t, s.CreateTopic(s.ctx, "payments", 1))
+				must(t, s.CreateTopicWith(s.ctx, "payments", client.TopicOptions{Queues: 1}))
 				must(t, s.CreateGroupWith(s.ctx, "payments", client.GroupOptions{Heartbeat: time.Second, SessionTimeout: sessionTimeout}))
 				_, err := s.producer.Send(s.ctx, &client.Message{Topic: "payments"})
 				must(t, err)

@@ -47,7 +47,7 @@ func (c *cluster) startResultLoad() *resultLoad {
 		got: map[client.MessageID]string{},
 	}
 	ctx, web := c.t.Context(), c.dial(c.connect)
-	must(c.t, web.CreateTopic(ctx, resultsName, 1))
+	must(c.t, web.CreateTopicWith(ctx, resultsName, client.TopicOptions{Queues: 1}))
 	must(c.t, web.CreateGroupWith(ctx, resultsName, client.GroupOptions{
 		Invisible: time.Minute, Heartbeat: time.Second, SessionTimeout: 6 * time.Second, BackOff: client.BackOffNone,
 		MaxFailures: 200, MaxExpiries: 200, MaxSessionLosses: 200,

@@ -26,7 +26,7 @@ const (
 // startRetryLoad runs a worker until working ends. The operator goes on after sending has ended, until no job is open.
 func (l *load) startRetryLoad(sending, working context.Context) {
 	r := &retryLoad{load: l, cancelled: map[string]bool{}}
-	must(l.t, l.admin.CreateTopic(sending, retryTopic, 2))
+	must(l.t, l.admin.CreateTopicWith(sending, retryTopic, client.TopicOptions{Queues: 2}))
 	must(l.t, l.admin.CreateGroupWith(sending, retryGroup, client.GroupOptions{
 		BackOff: client.BackOffFixed, BackOffMin: 5 * time.Hour, Heartbeat: time.Second, SessionTimeout: 6 * time.Second,
 		MaxFailures: 200, MaxExpiries: 200, MaxSessionLosses: 200,

@@ -193,7 +193,7 @@ func TestNewLeaderDeletesTheSegmentsThatItsPredecessorRetired(t *testing.T) {
 func TestPurgeFreesFullDisksAfterTheLeaderHasChanged(t *testing.T) {
 	t.Parallel()
 	tell(t, func(c *cluster) { withWatermark(0)(c); c.options.SnapshotBytes = 1 << 30 }, func(t *testing.T, s *story) {
-		must(t, s.CreateTopic(s.ctx, "other", 1))
+		must(t, s.CreateTopicWith(s.ctx, "other", client.TopicOptions{Queues: 1}))
 		_, err := s.producer.Send(s.ctx, &client.Message{Topic: "other"})
 		must(t, err)
 		s.sendBacklog()
@@ -365,7 +365,7 @@ func TestPurgeFreesTheDisksThatWorkersHaveFilled(t *testing.T) {
 				if largeLeader {
 					s.first.disk.SetSpace(1 << 30)
 				}
-				must(t, s.CreateTopic(s.ctx, "other", 1))
+				must(t, s.CreateTopicWith(s.ctx, "other", client.TopicOptions{Queues: 1}))
 				for s.sendIfRoom(topic, 7) && s.sendIfRoom("other", 3) {
 				}
 				s.workUntilRefused(func(session *client.Session, jobs []*client.Delivery) {

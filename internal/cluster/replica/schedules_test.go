@@ -35,7 +35,7 @@ func (c *cluster) startTickLoad(skipIfOpen bool) *tickLoad {
 	var running sync.WaitGroup
 	l.stop = func() { cancel(); running.Wait() }
 	c.t.Cleanup(l.stop)
-	must(c.t, l.admin.CreateTopic(ctx, tickTopic, 1))
+	must(c.t, l.admin.CreateTopicWith(ctx, tickTopic, client.TopicOptions{Queues: 1}))
 	must(c.t, l.admin.CreateGroupWith(ctx, tickTopic, client.GroupOptions{
 		BackOff: client.BackOffNone, MaxFailures: 200, MaxExpiries: 200, MaxSessionLosses: 200,
 		Heartbeat: time.Second, SessionTimeout: 6 * time.Second,

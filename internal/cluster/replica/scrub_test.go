@@ -78,7 +78,7 @@ func TestBrokerWithADamagedOldMessageBecomesACluster(t *testing.T) {
 		newCluster(t, 1, 3, func(c *cluster) {
 			s.cluster = c
 			s.runAlone(c.nodes[0], func() {
-				must(t, s.CreateTopic(s.ctx, topic, 1))
+				must(t, s.CreateTopicWith(s.ctx, topic, client.TopicOptions{Queues: 1}))
 				must(t, s.CreateGroupWith(s.ctx, "g", client.GroupOptions{}))
 				s.send("long ago")
 				session := s.register(s.Client)
@@ -157,7 +157,7 @@ func TestSingleBrokerReportsDamageAndAddsMissingChecksums(t *testing.T) {
 		s.cluster = newCluster(t, 1, 0, nil)
 		x := s.add()
 		s.runAlone(x, func() {
-			must(t, s.CreateTopic(s.ctx, topic, 1))
+			must(t, s.CreateTopicWith(s.ctx, topic, client.TopicOptions{Queues: 1}))
 			s.send("first")
 			s.send("second")
 			s.fill(300)

@@ -260,7 +260,7 @@ func TestBrokerWithAnUnreadableSectorBecomesACluster(t *testing.T) {
 		newCluster(t, 1, 3, func(c *cluster) {
 			s.cluster = c
 			s.runAlone(c.nodes[0], func() {
-				must(t, s.CreateTopic(s.ctx, topic, 1))
+				must(t, s.CreateTopicWith(s.ctx, topic, client.TopicOptions{Queues: 1}))
 				must(t, s.CreateGroupWith(s.ctx, "g", client.GroupOptions{}))
 				s.sendJobs(100)
 				s.wantJobs(100)

@@ -82,7 +82,7 @@ func (c *cluster) stallUnderShortLeases(nodes []*node, length time.Duration) {
 	defer working.Wait()
 	defer stop()
 	cl, name := c.dial(c.connect), fmt.Sprint("short", time.Now().Unix())
-	must(c.t, cl.CreateTopic(ctx, name, 1))
+	must(c.t, cl.CreateTopicWith(ctx, name, client.TopicOptions{Queues: 1}))
 	must(c.t, cl.CreateGroupWith(ctx, name, client.GroupOptions{Invisible: 2 * time.Second, MaxExpiries: 5}))
 	var attempt atomic.Int64
 	for range 8 {

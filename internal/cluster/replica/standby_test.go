@@ -1,11 +1,9 @@
 package replica
 
 import (
-	"context"
 	"testing"
 	"time"
 
-	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -13,9 +11,8 @@ import (
 // reportStandby tells the leader that a standby has stored the log up to a position.
 func (s *story) reportStandby(stored uint64) {
 	s.t.Helper()
-	roundTrip := clienthook.RoundTrip.(func(context.Context, *client.Client, protocol.Opcode, protocol.Body, protocol.Body) error)
 	request := &protocol.FollowLogRequest{Standby: 1, Stored: stored}
-	must(s.t, roundTrip(s.ctx, s.Client, protocol.OpFollowLog, request, new(protocol.FollowLogAnswer)))
+	must(s.t, clienthook.Of(s.Client).Call(s.ctx, protocol.OpFollowLog, nil, request, new(protocol.FollowLogAnswer)))
 }
 
 func TestNewLeaderKeepsPurgedLogForAStandby(t *testing.T) {

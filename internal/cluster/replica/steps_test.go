@@ -38,7 +38,7 @@ func (c *cluster) startStepLoad() *stepLoad {
 	working, stopAll := context.WithCancel(c.t.Context())
 	sending, stopSending := context.WithCancel(working)
 	l.stopSending = stopSending
-	must(c.t, l.web.CreateTopic(working, stepsName, 2))
+	must(c.t, l.web.CreateTopicWith(working, stepsName, client.TopicOptions{Queues: 2}))
 	must(c.t, l.web.CreateGroupWith(working, stepsName, client.GroupOptions{
 		Invisible: time.Minute, Heartbeat: time.Second, SessionTimeout: 6 * time.Second, BackOff: client.BackOffNone,
 	}))

@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/leasemq/leasemq/client"
 )
 
 // wantServedBy checks that a node soon leads, and delivers a job whose body it must read from its disk.
@@ -23,7 +25,7 @@ func TestLeadPassesToTheHealthyFollower(t *testing.T) {
 		"after a kill":  func(s *story, _ *node) { s.first.kill() },
 		"after a kill, if only the sick one has the last entry": func(s *story, healthy *node) {
 			s.net.cutOneWay(s.first, healthy)
-			must(s.t, s.CreateTopic(s.ctx, "later", 1))
+			must(s.t, s.CreateTopicWith(s.ctx, "later", client.TopicOptions{Queues: 1}))
 			s.first.kill()
 		},
 		"from a full disk": func(s *story, _ *node) { s.first.fillUp(); s.awaitSuccessor(s.first) },

@@ -9,8 +9,8 @@ import (
 
 func TestANewLeaderBeginsItsOwnTimeline(t *testing.T) {
 	tell(t, nil, func(t *testing.T, s *story) {
-		must(t, s.CreateTopic(s.ctx, "reports", 1))
-		must(t, s.CreateGroup(s.ctx, "printers", client.GroupRules{}))
+		must(t, s.CreateTopicWith(s.ctx, "reports", client.TopicOptions{Queues: 1}))
+		must(t, s.CreateGroupWith(s.ctx, "printers", client.GroupOptions{}))
 		_, err := s.Subscribe(s.ctx, "printers", "reports", client.SubscribeOptions{})
 		must(t, err)
 		_, err = s.Producer(client.ProducerOptions{}).SendBatch(s.ctx, "reports", []*client.Message{{}, {}, {}})

@@ -8,6 +8,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 )
 
 func TestTasksShareAUniqueRuleOnlyUntilTheFormatRises(t *testing.T) {
@@ -21,7 +22,7 @@ func TestTasksShareAUniqueRuleOnlyUntilTheFormatRises(t *testing.T) {
 		}
 		ctx, stop := context.WithCancel(s.ctx)
 		ended := make(chan error)
-		go func() { ended <- mux.Run(ctx, s.Client, client.ConsumerOptions{}) }()
+		go func() { ended <- mux.Work(ctx, s.Client) }()
 		p := s.Producer(client.ProducerOptions{})
 		holds := func(x *task.Task[task.None, task.None], key string) bool {
 			var job *task.Job[task.None]
@@ -40,7 +41,7 @@ func TestTasksShareAUniqueRuleOnlyUntilTheFormatRises(t *testing.T) {
 
 		s.net.pretendOld()
 		s.eventually("the worker stores its rules", time.Minute, func() bool {
-			rules, err := s.UniqueRules(s.ctx, "tasks")
+			rules, err := plumbing.UniqueRules(s.ctx, s.Client, "tasks")
 			return err == nil && len(rules.Rules) == 2
 		})
 		if !holds(long, "after") || holds(short, "after") {

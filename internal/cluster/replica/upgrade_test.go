@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"context"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -183,9 +182,8 @@ func TestJobsWithoutAGroupAreKeptDuringAnUpgrade(t *testing.T) {
 		job := &client.Message{Topic: "unread", Body: []byte("job")}
 		_, err := s.Producer(client.ProducerOptions{Create: true}).Send(s.ctx, job)
 		must(t, err)
-		call := clienthook.RoundTrip.(func(context.Context, *client.Client, protocol.Opcode, protocol.Body, protocol.Body) error)
 		noteBroadcast := func() error {
-			return call(s.ctx, s.Client, protocol.OpNoteBroadcast, &protocol.NameRequest{Name: job.Topic}, nil)
+			return clienthook.Of(s.Client).Call(s.ctx, protocol.OpNoteBroadcast, nil, &protocol.NameRequest{Name: job.Topic}, nil)
 		}
 		if refusal, ok := errors.AsType[*client.StatusError](noteBroadcast()); !ok || refusal.Status != protocol.Unsupported {
 			t.Errorf("the note of a broadcast gets %v", refusal)

@@ -76,7 +76,7 @@ func TestMoveOutlastsRestartsAndDoesNotBindTheNewSite(t *testing.T) {
 		if groups := promoted.engine.Groups(); len(groups) != 1 || promoted.stat("groups") != 1 {
 			t.Errorf("clients see the groups %q", groups)
 		}
-		if err := promoted.CreateGroup(t.Context(), sites.Group, client.GroupRules{}); !errors.Is(err, client.ErrInvalid) {
+		if err := promoted.CreateGroupWith(t.Context(), sites.Group, client.GroupOptions{}); !errors.Is(err, client.ErrInvalid) {
 			t.Errorf("a group with the reserved name: %v", err)
 		}
 	})

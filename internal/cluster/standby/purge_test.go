@@ -160,6 +160,6 @@ func (s *site) snapshotsTaken() uint64 {
 func (s *site) enlargeState() {
 	s.t.Helper()
 	for i := range 200 {
-		must(s.t, s.CreateTopic(s.t.Context(), fmt.Sprint("empty", i), 256))
+		must(s.t, s.CreateTopicWith(s.t.Context(), fmt.Sprint("empty", i), client.TopicOptions{Queues: 256}))
 	}
 }

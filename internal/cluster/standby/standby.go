@@ -241,8 +241,7 @@ func sleep(ctx context.Context, d time.Duration) error {
 }
 
 func roundTrip(ctx context.Context, c *client.Client, op protocol.Opcode, request, answer protocol.Body) error {
-	call := clienthook.RoundTrip.(func(context.Context, *client.Client, protocol.Opcode, protocol.Body, protocol.Body) error)
-	return call(ctx, c, op, request, answer)
+	return clienthook.Of(c).Call(ctx, op, nil, request, answer)
 }
 
 // Move sends a MOVE to the broker behind c.

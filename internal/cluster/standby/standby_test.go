@@ -21,6 +21,8 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/admin/backup"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
@@ -34,7 +36,7 @@ func TestPromotedStandbyHasMessagesAcksLeasesAndSteps(t *testing.T) {
 		source.send(200)
 		source.work(120)
 		_, leased := source.pop(5)
-		_, _, err := leased[0].ChangeSteps(t.Context(), []client.StepChange{{Op: protocol.SaveValue, Name: "charge", Value: []byte("1")}})
+		_, _, err := clienthook.Of(leased[0]).ChangeSteps(t.Context(), []plumbing.StepChange{{Op: protocol.SaveValue, Name: "charge", Value: []byte("1")}})
 		must(t, err)
 		r.catchUp()
 		source.crash()
@@ -366,10 +368,10 @@ func TestMoveLosesNothingAndKeepsLeases(t *testing.T) {
 		session, leased := source.pop(1)
 		source.move()
 
-		if err := source.PrepareStop(t.Context(), 0); !errors.Is(err, client.ErrInvalid) {
+		if err := plumbing.PrepareStop(t.Context(), source.Client, 0); !errors.Is(err, client.ErrInvalid) {
 			t.Errorf("the end of the drain after the move: %v", err)
 		}
-		if err := source.CreateTopic(t.Context(), "late", 1); !errors.Is(err, client.ErrDraining) {
+		if err := source.CreateTopicWith(t.Context(), "late", client.TopicOptions{Queues: 1}); !errors.Is(err, client.ErrDraining) {
 			t.Errorf("a change after the move: %v", err)
 		}
 		brief, cancel := context.WithTimeout(t.Context(), time.Second)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -72,9 +73,9 @@ func (u *Upstream) CheckFilter(ctx context.Context, sub Subscription, consumer s
 	if err != nil {
 		return err
 	}
-	matched, all, err := conn.MatchFilter(ctx, sub.Group, sub.Topic, tags...)
+	matched, all, err := clienthook.Of(conn.Client).MatchFilter(ctx, sub.Group, sub.Topic, tags...)
 	if errors.Is(err, client.ErrOutcomeUnknown) { // the client does not repeat this request by itself
-		matched, all, err = conn.MatchFilter(ctx, sub.Group, sub.Topic, tags...)
+		matched, all, err = clienthook.Of(conn.Client).MatchFilter(ctx, sub.Group, sub.Topic, tags...)
 	}
 	switch {
 	case errors.Is(err, client.ErrTopicNotFound): // the group does not read the topic yet, so the pop sets the filter
@@ -99,7 +100,7 @@ func (u *Upstream) CheckFilter(ctx context.Context, sub Subscription, consumer s
 
 // hasUnsubscribed only selects the text of a refusal, so it returns false after an error.
 func (c *Connection) hasUnsubscribed(ctx context.Context, sub Subscription) bool {
-	matched, _, _ := c.MatchFilter(ctx, sub.Group, sub.Topic, codec.UnsubscribedTag)
+	matched, _, _ := clienthook.Of(c.Client).MatchFilter(ctx, sub.Group, sub.Topic, codec.UnsubscribedTag)
 	return len(matched) == 1
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -118,7 +119,7 @@ func (m *Message) ToBroker() (*client.Message, error) {
 	out.UniqueKey = uniqueKey(m.ID, m.Sender, out)
 	// This comes after the unique key, because clients set the time again when they repeat a send.
 	add(propertyBorn, strconv.FormatInt(m.BornAt.UnixMilli(), 10)+" "+m.BornHost)
-	if !out.HasRoomFor() {
+	if !plumbing.HasRoomFor(out) {
 		added := len(out.Properties) - sendersProperties
 		if out.Priority != client.PriorityNormal {
 			added++

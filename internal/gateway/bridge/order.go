@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 )
 
 const (
@@ -54,7 +55,7 @@ func (u *Upstream) HasTotalOrder(ctx context.Context, conn *Connection, topic st
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	switch queues, err := conn.KeyQueues(ctx, topic); {
+	switch queues, err := plumbing.KeyQueues(ctx, conn.Client, topic); {
 	case errors.Is(err, client.ErrTopicNotFound), errors.Is(err, client.ErrNotAllowed):
 		u.queues.Delete(topic)
 		return false, nil // the send creates a topic with several queues, or reports the problem

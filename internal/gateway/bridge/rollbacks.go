@@ -48,7 +48,7 @@ func (c *Connection) deferRollback(ctx context.Context, topic string, id client.
 }
 
 func (c *Connection) recallUnlessMarked(ctx context.Context, topic string, id client.DelayedID) error {
-	m, err := c.FindDelayed(ctx, id)
+	m, err := c.FindJob(ctx, client.JobRef{Delayed: id})
 	if err != nil || m.State != client.MessageDelayed || hasRollbackMark(m.BornAt, m.Due) {
 		return err
 	}

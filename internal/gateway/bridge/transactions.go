@@ -121,7 +121,7 @@ func (c *Connection) Resolve(ctx context.Context, topic string, id client.Delaye
 	}
 	released := errors.Is(err, client.ErrAlreadyDelivered)
 	if errors.Is(err, client.ErrNotPending) { // recalled or rescheduled before
-		m, err := c.FindDelayed(ctx, id)
+		m, err := c.FindJob(ctx, client.JobRef{Delayed: id})
 		if errors.Is(err, client.ErrMessageNotFound) {
 			return client.ErrHandleNotFound
 		} else if err != nil {

@@ -112,7 +112,7 @@ func (u *Upstream) close() {
 	defer u.dialing.Release(1)
 	if c := u.conn.Load(); c != nil {
 		// The senders retry what is unanswered, so the gateway does not wait for a broker that is down.
-		abort := time.AfterFunc(time.Second, func() { clienthook.Abort(c.Client) })
+		abort := time.AfterFunc(time.Second, func() { clienthook.Of(c.Client).Abort() })
 		defer abort.Stop()
 		c.Close()
 	}
@@ -142,7 +142,7 @@ func (u *Upstream) readRules(ctx context.Context, group string, createOrdered bo
 	if err != nil {
 		return nil, err
 	}
-	rules, err := c.GroupRules(ctx, group)
+	rules, err := clienthook.Of(c.Client).GroupRules(ctx, group)
 	if errors.Is(err, client.ErrGroupNotFound) && u.b.Options.Create {
 		options := NewGroup
 		options.Ordered = createOrdered
@@ -150,7 +150,7 @@ func (u *Upstream) readRules(ctx context.Context, group string, createOrdered bo
 		if c.CreateGroupWith(ctx, group, options) == nil {
 			u.b.Log.Info("created a group", "group", group)
 		}
-		rules, err = c.GroupRules(ctx, group)
+		rules, err = clienthook.Of(c.Client).GroupRules(ctx, group)
 	}
 	if err != nil {
 		return nil, err
@@ -187,11 +187,10 @@ func (u *Upstream) AllowRetries(group string, retries int64) {
 		return
 	}
 	go func() {
-		roundTrip := clienthook.RoundTrip.(func(context.Context, *client.Client, protocol.Opcode, protocol.Body, protocol.Body) error)
 		ctx, cancel := context.WithTimeout(context.Background(), rulesTTL)
 		defer cancel()
 		request := protocol.GroupRequest{Name: group, Rules: client.GroupRules{MaxFailures: wanted.maxFailures}}
-		if err := roundTrip(ctx, c.Client, protocol.OpStateRules, &request, nil); err != nil && !errors.Is(err, client.ErrNotAllowed) {
+		if err := clienthook.Of(c.Client).Call(ctx, protocol.OpStateRules, nil, &request, nil); err != nil && !errors.Is(err, client.ErrNotAllowed) {
 			u.statedRetries.Delete(wanted) // the next failure of a job asks again
 		}
 	}()

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
 // With Options.WidenFilters, a consumer that asks for all tags of its group's filter and for further ones widens that
@@ -81,7 +82,7 @@ func (u *Upstream) widenFilter(ctx context.Context, conn *Connection, sub Subscr
 	} else if inUse {
 		return sub.refuseUntilWidened(tags)
 	}
-	old, all, err := conn.MatchFilter(ctx, sub.Group, sub.Topic, tags...) // it may have changed meanwhile
+	old, all, err := clienthook.Of(conn.Client).MatchFilter(ctx, sub.Group, sub.Topic, tags...) // it may have changed meanwhile
 	switch {
 	case err != nil:
 		return err

@@ -113,8 +113,7 @@ func (t *tailTable) noteBroadcast(ctx context.Context, u *bridge.Upstream, topic
 	}
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	call := clienthook.RoundTrip.(func(context.Context, *client.Client, protocol.Opcode, protocol.Body, protocol.Body) error)
-	_ = call(ctx, u.Connected().Client, protocol.OpNoteBroadcast, &protocol.NameRequest{Name: topic}, nil) // a later pull repeats it
+	_ = clienthook.Of(u.Connected().Client).Call(ctx, protocol.OpNoteBroadcast, nil, &protocol.NameRequest{Name: topic}, nil) // a later pull repeats it
 }
 
 func (t *tailTable) follow(u *bridge.Upstream) {

@@ -1,10 +1,23 @@
-// Package clienthook gives this module access to operations of package client that are not part of its API.
-// Unlike package unexported, it adds no dependency to applications.
+// Package clienthook gives this module access to operations of package client that are not part of its API. It adds no
+// dependency to applications.
 //
-// Do not add a variable to this package. Put what two packages share into an internal package that both import.
+// [Of] returns those operations for a Client, a Producer or a Delivery. client/internals.go lists them. Do not add a
+// variable to this package. A request that only tools make belongs in package plumbing.
 package clienthook
 
-import "sync/atomic"
+import (
+	"sync/atomic"
+	"syscall"
+)
+
+// Door is embedded in a type of package client, and names the type T that has its internal operations. It has no size, and
+// exports no field or method, so it adds nothing to the API.
+type Door[T any] struct{}
+
+func (Door[T]) opensTo(T) {}
+
+// Of returns the internal operations of owner.
+func Of[O interface{ opensTo(T) }, T ~struct{ Owner O }](owner O) T { return T{owner} }
 
 // DeliveriesKey is the key under which the context of a handler has its []*client.Delivery.
 type DeliveriesKey struct{}
@@ -20,30 +33,5 @@ var UsesOutbox atomic.Bool
 // another error is joined with client.ErrDuplicate.
 var IsDuplicate func(err error) bool
 
-// Abort closes a *client.Client without sending the messages that SendAsync has queued.
-var Abort func(client any)
-
-// RoundTrip is a func(ctx context.Context, c *client.Client, op protocol.Opcode, request, answer protocol.Body) error.
-// It performs a request for which package client has no method.
-var RoundTrip any
-
-// SendInKeyOrder is a func(p *client.Producer, ctx context.Context, topic string, messages []*client.Message)
-// []client.SendResult. It sends as many of the first messages as fit into one request, and returns their results. No
-// message is stored unless the earlier valid ones with its order key are. The messages must not select a queue.
-var SendInKeyOrder any
-
-// IsLastAttemptWith is a func(d *client.Delivery, retries int) bool. It reports what d.IsLastAttempt would report after
-// d.LimitRetries(retries).
-var IsLastAttemptWith any
-
-// IsShuttingDown is a func(*client.Delivery) bool. It reports whether the Consumer that runs the handler has begun its
-// graceful shutdown. It is always false in RunAssigned.
-var IsShuttingDown any
-
-// FollowStepRetries is a func(d *client.Delivery, retries func() (n int, ok bool)). Whenever retries returns true,
-// d.IsLastAttempt uses n instead of the limit of d.LimitRetries.
-var FollowStepRetries any
-
-// StallsAt is a func(d *client.Delivery, since time.Time) time.Time. It returns when the handler will have made no
-// progress for the group's rule --stalled-after, counted from since at the earliest. The zero time means never.
-var StallsAt any
+// ShareSocket gives another process a copy of a socket, until unshare is called.
+type ShareSocket func(socket syscall.Conn) (unshare func(), err error)

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
 // Dial connects to a broker that has opened the archive, as its administrator. The client is closed when the test ends.
@@ -154,7 +155,7 @@ func (d *description) addUniqueKey(topic, key string) {
 	if key == "" {
 		return
 	}
-	m, err := d.c.FindMessageByKey(d.ctx, topic, key)
+	m, err := d.c.FindJob(d.ctx, client.JobRef{Topic: topic, UniqueKey: key})
 	if errors.Is(err, client.ErrMessageNotFound) {
 		return
 	}
@@ -174,7 +175,7 @@ func (d *description) addDelayed(topic string) {
 }
 
 func (d *description) addGroup(name string) {
-	r, err := d.c.GroupRules(d.ctx, name)
+	r, err := clienthook.Of(d.c).GroupRules(d.ctx, name)
 	must(d.t, err)
 	d.add("group %s: lease %d ms, limits %d/%d/%d, per key %d, rate %d, ordered %t, fair %t, paused %t",
 		name, r.InvisibleMs, r.MaxFailures, r.MaxExpiries, r.MaxSessionLosses, r.MaxPerKey, r.MaxRate, r.Ordered, r.Fair, r.PauseMs > 0)

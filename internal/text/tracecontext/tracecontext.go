@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 )
 
 // ParentName and StateName are the names of the message properties and of the HTTP headers. ParentEnv and StateEnv are
@@ -62,7 +63,7 @@ func (c Context) AddTo(m *client.Message) {
 	if c.State != "" {
 		list = append(list, client.Property{Name: StateName, Value: c.State})
 	}
-	if m.HasRoomFor(list...) {
+	if plumbing.HasRoomFor(m, list...) {
 		m.Properties = append(m.Properties, list...)
 	}
 }

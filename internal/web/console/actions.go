@@ -77,7 +77,7 @@ func cancel(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 	if err != nil {
 		return nil, badRequest{err}
 	}
-	jobs, err := broker.CancelMessage(ctx, id, q.Get("group"))
+	jobs, err := broker.CancelJob(ctx, client.JobRef{ID: id, Group: q.Get("group")})
 	if err != nil && !errors.Is(err, client.ErrJobEnded) {
 		return nil, err
 	}

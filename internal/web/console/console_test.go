@@ -12,6 +12,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/internal/web/console/consoletest"
@@ -234,7 +235,7 @@ func TestWholeBody(t *testing.T) {
 	if h := r.Header; !strings.HasPrefix(h.Get("Content-Disposition"), "attachment") || h.Get("Content-Type") != "application/octet-stream" || h.Get("X-Content-Type-Options") != "nosniff" {
 		t.Errorf("a browser may show it: %v", h)
 	}
-	if _, err := w.Client.Recall(ctx, "payments", w.Later); err != nil {
+	if _, err := clienthook.Of(w.Client).Recall(ctx, "payments", w.Later); err != nil {
 		t.Fatal(err)
 	}
 	r, err = http.Get(w.URL + "/api/body?id=" + w.Later.ID.String())

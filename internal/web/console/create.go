@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/text/timetext"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -192,7 +193,7 @@ func createGroup(ctx context.Context, broker *client.Client, q url.Values) (any,
 			return nil, err
 		}
 	}
-	if err := broker.CreateGroup(ctx, name, rules); err != nil || topic == "" {
+	if err := plumbing.CreateGroup(ctx, broker, name, rules); err != nil || topic == "" {
 		return map[string]string{"name": name}, err
 	}
 	if _, err := broker.Subscribe(ctx, name, topic, client.SubscribeOptions{}); err != nil {

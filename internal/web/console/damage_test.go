@@ -22,7 +22,7 @@ func TestListsLeaveOutADamagedMessage(t *testing.T) {
 	s := serve(t, dir, "")
 	c, err := s.Dial(t.Context(), "test", "", client.NoLogin)
 	must(err)
-	must(c.CreateTopic(t.Context(), "jobs", 1))
+	must(c.CreateTopicWith(t.Context(), "jobs", client.TopicOptions{Queues: 1}))
 	for _, body := range []string{"first", "second", "third"} {
 		_, err := c.Producer(client.ProducerOptions{}).Send(t.Context(), &client.Message{Topic: "jobs", Body: []byte(body)})
 		must(err)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/jobsearch"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/text/timetext"
 )
 
@@ -168,11 +169,11 @@ func delayedByID(ctx context.Context, broker *client.Client, text string) (any, 
 	name, err := client.ParseDelayedID(text)
 	var m *client.MessageStatus
 	if err == nil {
-		m, err = broker.FindDelayed(ctx, name)
+		m, err = broker.FindJob(ctx, client.JobRef{Delayed: name})
 	} else if id, wrong := client.ParseMessageID(text); wrong != nil {
 		return nil, badRequest{wrong}
 	} else {
-		m, err = broker.FindMessage(ctx, id)
+		m, err = broker.FindJob(ctx, client.JobRef{ID: id})
 	}
 	if err != nil {
 		return nil, err
@@ -210,7 +211,7 @@ func recall(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 	if err != nil {
 		return nil, err
 	}
-	results, err := broker.Recall(ctx, q.Get("topic"), name)
+	results, err := clienthook.Of(broker).Recall(ctx, q.Get("topic"), name)
 	if err != nil {
 		return nil, err
 	}

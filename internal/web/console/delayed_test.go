@@ -21,7 +21,7 @@ func TestDelayedMessagesArePaged(t *testing.T) {
 	w := startWork(t)
 	ctx, cancel := context.WithTimeout(t.Context(), consoletest.Patience)
 	defer cancel()
-	if err := w.Client.CreateTopic(ctx, "mails", 1); err != nil {
+	if err := w.Client.CreateTopicWith(ctx, "mails", client.TopicOptions{Queues: 1}); err != nil {
 		t.Fatal(err)
 	}
 	const n = 2*pageRows + 50

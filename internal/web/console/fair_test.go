@@ -17,7 +17,7 @@ func TestFairGroupShowsItsLargestBacklogs(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	must(nil, w.Client.CreateTopic(ctx, "tenants", 2))
+	must(nil, w.Client.CreateTopicWith(ctx, "tenants", client.TopicOptions{Queues: 2}))
 	w.Act("create-group", url.Values{"name": {"fair"}, "topic": {"tenants"}, "fair": {"yes"}}, 200, new(any))
 	must(nil, w.Client.SetKeyLimit(ctx, "fair", "paused", client.KeyLimit{PerSecond: client.NoKeyLimit}))
 	for key, n := range map[string]int{"big": 9, "": 5, "paused": 2} {

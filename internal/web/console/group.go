@@ -9,6 +9,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/advice"
 	"github.com/leasemq/leasemq/internal/admin/summary"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -73,7 +74,7 @@ func group(ctx context.Context, broker *client.Client, q url.Values) (any, error
 			return nil, err
 		}
 	}
-	rules, err := broker.GroupRules(ctx, name) // info.Rules includes limits that the group does not enforce
+	rules, err := clienthook.Of(broker).GroupRules(ctx, name) // info.Rules includes limits that the group does not enforce
 	if err != nil {
 		return nil, err
 	}

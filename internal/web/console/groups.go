@@ -9,6 +9,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/summary"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 )
 
 type groupRow struct {
@@ -84,7 +85,7 @@ func groups(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 	if err != nil {
 		return nil, err
 	}
-	stalled, err := broker.StalledConsumers(ctx)
+	stalled, err := plumbing.StalledConsumers(ctx, broker)
 	if err != nil {
 		return nil, err
 	}

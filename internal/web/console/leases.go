@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 )
 
 type leaseRow struct {
@@ -50,7 +51,7 @@ func leases(ctx context.Context, broker *client.Client, group string, q url.Valu
 	if err != nil {
 		return nil, err
 	}
-	total, err := broker.CountLeases(ctx, group, "")
+	total, err := plumbing.CountLeases(ctx, broker, group, "")
 	if err != nil {
 		return nil, err
 	}

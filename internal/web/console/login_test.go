@@ -253,7 +253,7 @@ func TestRightToCancelSuffices(t *testing.T) {
 	guest.post("cancel", job, http.StatusForbidden)
 	support.logIn("support", "pw", http.StatusOK)
 	support.post("cancel", job, http.StatusOK)
-	if m, err := admin.FindMessage(t.Context(), sent.ID); err != nil || m.State != client.MessageTakenBack {
+	if m, err := admin.FindJob(t.Context(), client.JobRef{ID: sent.ID}); err != nil || m.State != client.MessageTakenBack {
 		t.Errorf("after the cancellation: %+v, %v", m, err)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
 	"github.com/leasemq/leasemq/internal/admin/summary"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
 type attemptRow struct {
@@ -114,7 +115,7 @@ func findMessage(ctx context.Context, broker *client.Client, q url.Values) (*cli
 	if err != nil {
 		return nil, badRequest{err}
 	}
-	return broker.FindDelayed(ctx, id)
+	return broker.FindJob(ctx, client.JobRef{Delayed: id})
 }
 
 // message returns the page of one message: its content, and its state and attempts in each group.
@@ -128,7 +129,7 @@ func message(ctx context.Context, broker *client.Client, q url.Values) (any, err
 		ID: m.ID.String(), State: string(m.State), Topic: m.Topic, Queue: m.Queue, Offset: count(m.Offset), Sent: m.BornAt.UTC(),
 		Props: map[string]string{}, Groups: []jobRow{},
 	}
-	hidden, err := broker.HiddenGroups(ctx)
+	hidden, err := clienthook.Of(broker).HiddenGroups(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -165,7 +166,7 @@ func jobRowOf(
 		x.Attempt, x.Failures = &g.Attempt, &g.Failures
 	}
 	if x.Shown == "retrying" {
-		if rules, err := broker.GroupRules(ctx, g.Group); err == nil {
+		if rules, err := clienthook.Of(broker).GroupRules(ctx, g.Group); err == nil {
 			x.MaxFailures = rules.MaxFailures
 		}
 	}

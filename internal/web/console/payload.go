@@ -66,7 +66,7 @@ func readBody(ctx context.Context, broker *client.Client, name string) ([]byte, 
 		stored = storedMessage(ctx, broker, m)
 	}
 	if stored == nil {
-		found, err := broker.FindMessage(ctx, id)
+		found, err := broker.FindJob(ctx, client.JobRef{ID: id})
 		if err != nil && m.Topic != "" {
 			// A search by id does not reveal messages of hidden topics, but a peek says that the topic is hidden.
 			if _, refusal := broker.Peek(ctx, m.Topic, 0, math.MaxUint64, 1); errors.Is(refusal, client.ErrNotAllowed) {

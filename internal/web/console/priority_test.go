@@ -20,7 +20,7 @@ func TestPrioritiesOfRetriedMessagesAreShown(t *testing.T) {
 	for _, topic := range []string{"ranked", "second"} {
 		must(nil, w.Client.CreateTopicWith(ctx, topic, client.TopicOptions{Queues: 1, Priorities: true}))
 	}
-	must(nil, w.Client.CreateTopic(ctx, "plain", 1))
+	must(nil, w.Client.CreateTopicWith(ctx, "plain", client.TopicOptions{Queues: 1}))
 	s, err := w.Client.Register(ctx, "g", client.RegisterOptions{Create: true})
 	must(nil, err)
 	for to, want := range map[string]string{"": "high", "second": "high", "plain": "normal"} {

@@ -31,7 +31,7 @@ func TestScheduleIsPausedRunAndResumed(t *testing.T) {
 	}
 	var sent struct{ ID client.MessageID }
 	w.Act("run-schedule", leap, http.StatusOK, &sent)
-	if m, err := w.Client.FindMessage(t.Context(), sent.ID); err != nil || m.Topic != "payments" {
+	if m, err := w.Client.FindJob(t.Context(), client.JobRef{ID: sent.ID}); err != nil || m.Topic != "payments" {
 		t.Errorf("the run has sent %+v: %v", m, err)
 	}
 	if w.Act("resume-schedule", leap, http.StatusOK, nil); paused() != false {

@@ -78,7 +78,7 @@ func search(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 	a := searchAnswer{Rows: []matchRow{}, Done: true, coverage: coverage{Gaps: []string{}}}
 	unquoted := quotedText.ReplaceAllString(text, "$1")
 	if id, err := parseMessageName(strings.TrimPrefix(unquoted, "id:")); err == nil {
-		m, err := broker.FindDelayed(ctx, id)
+		m, err := broker.FindJob(ctx, client.JobRef{Delayed: id})
 		if err == nil {
 			a.ByID, a.Rows = true, append(a.Rows, matchRowOf(ctx, broker, m))
 			return a, nil
@@ -144,7 +144,7 @@ func findMatches(
 	query.Max, query.Expired = maxMatches, func() bool { return time.Since(began) > limit }
 	query.Report = func(r *jobsearch.Result) error {
 		for _, match := range r.Matches[seen:] {
-			m, err := broker.FindDelayed(ctx, match.ID)
+			m, err := broker.FindJob(ctx, client.JobRef{Delayed: match.ID})
 			if e, ok := errors.AsType[*client.StatusError](err); ok && e.Status == protocol.LimitExceeded {
 				unknown = append(unknown, fmt.Sprintf("The message %s matches, but its state is unknown.", match.ID.ID))
 			} else if err == nil {

@@ -42,7 +42,7 @@ func TestBlockedJobsAreListedByKey(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := w.Client.CreateGroup(ctx, "shelves", client.GroupRules{Ordered: true}); err != nil {
+	if err := w.Client.CreateGroupWith(ctx, "shelves", client.GroupOptions{Ordered: true}); err != nil {
 		t.Fatal(err)
 	}
 	s, err := w.Client.Register(ctx, "shelves", client.RegisterOptions{})

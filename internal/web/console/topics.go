@@ -13,6 +13,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/jobsearch"
 	"github.com/leasemq/leasemq/internal/admin/summary"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -41,7 +42,7 @@ func topics(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 	if err != nil {
 		return nil, err
 	}
-	rules, err := broker.TopicRules(ctx)
+	rules, err := plumbing.TopicRules(ctx, broker)
 	if err != nil {
 		return nil, err
 	}
@@ -67,7 +68,7 @@ func topics(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 		}
 		if until := rules[x.ID].UniqueUntil; until != protocol.UniqueUntilWindow {
 			rows[i].Unique = until.String()
-			if unique, err := broker.UniqueRules(ctx, x.Name); err != nil || unique.Topic.ForMs != 0 { // an older broker has a limit
+			if unique, err := plumbing.UniqueRules(ctx, broker, x.Name); err != nil || unique.Topic.ForMs != 0 { // an older broker has a limit
 				rows[i].Unique += ", at most " + protocol.TextOfMs(uint64(x.UniqueKeyMs))
 			}
 		}
@@ -229,7 +230,7 @@ func waitingOf(ctx context.Context, broker *client.Client, group string, rows []
 		if err != nil {
 			return nil, err
 		}
-		m, err := broker.FindMessage(ctx, id)
+		m, err := broker.FindJob(ctx, client.JobRef{ID: id})
 		if errors.Is(err, client.ErrMessageNotFound) {
 			continue
 		}

@@ -16,7 +16,7 @@ func TestDelayedMessageDoesNotMakeAGroupLate(t *testing.T) {
 	w := startWork(t)
 	ctx, cancel := context.WithTimeout(t.Context(), consoletest.Patience)
 	defer cancel()
-	if err := w.Client.CreateTopic(ctx, "mails", 1); err != nil {
+	if err := w.Client.CreateTopicWith(ctx, "mails", client.TopicOptions{Queues: 1}); err != nil {
 		t.Fatal(err)
 	}
 	s, err := w.Client.Register(ctx, "mailer", client.RegisterOptions{Create: true})

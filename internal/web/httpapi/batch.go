@@ -8,6 +8,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/messagefile"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 )
 
 const (
@@ -105,7 +106,7 @@ func parseBatch(body []byte, topic string) (messages []*client.Message, lines []
 			return nil, nil, invalid("%.500s", err)
 		case len(messages) == maxBatchMessages:
 			return nil, nil, tooLarge("a batch may have at most %d messages", maxBatchMessages)
-		case !m.HasRoomFor():
+		case !plumbing.HasRoomFor(m):
 			return nil, nil, tooLarge("line %d: the message has too many or too large properties", line)
 		}
 		m.Body = bytes.Clone(m.Body) // the reader may reuse it

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -155,7 +156,7 @@ func readQueued(ctx context.Context, c *client.Client, m *client.MessageStatus) 
 
 // joinsJobs reports whether the topic keeps one job with a tag per key, which callers with different bodies share on purpose.
 func (x *exchange) joinsJobs(ctx context.Context, tag string) (bool, error) {
-	rules, err := x.login.client.UniqueRules(ctx, x.topic)
+	rules, err := plumbing.UniqueRules(ctx, x.login.client, x.topic)
 	switch {
 	case errors.Is(err, client.ErrUnsupported):
 		return x.topicJoinsJobs(ctx)
@@ -172,7 +173,7 @@ func (x *exchange) topicJoinsJobs(ctx context.Context) (bool, error) {
 	if i < 0 {
 		return false, err
 	}
-	rules, err := x.login.client.TopicRules(ctx)
+	rules, err := plumbing.TopicRules(ctx, x.login.client)
 	until := rules[topics[i].ID].UniqueUntil
 	return until == protocol.UniqueUntilStarted || until == protocol.UniqueUntilEnded, err
 }

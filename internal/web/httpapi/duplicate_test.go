@@ -13,6 +13,8 @@ import (
 
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -118,8 +120,8 @@ func TestTopicWithOneJobPerKeyComparesOnlyTheKey(t *testing.T) {
 
 func TestKeyFollowsTheRuleOfItsTag(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		must(t, w.admin.CreateTopic(t.Context(), "reports", 1))
-		must(t, w.admin.SetUniqueRules(t.Context(), "reports", []client.UniqueRule{{Tag: "joined", Until: protocol.UniqueUntilEnded}}))
+		must(t, w.admin.CreateTopicWith(t.Context(), "reports", client.TopicOptions{Queues: 1}))
+		must(t, plumbing.SetUniqueRules(t.Context(), w.admin, "reports", []plumbing.UniqueRule{{Tag: "joined", Until: protocol.UniqueUntilEnded}}))
 		const target = "/v1/topics/reports/messages?wait=1s&tag="
 		id := w.post(target+"joined", "first", "Idempotency-Key: a").want(202).field("id")
 		w.post(target+"joined", "second", "Idempotency-Key: a").want(202, id).wantDuplicate(true)
@@ -162,7 +164,7 @@ func TestDuplicateOfARescheduledOrRecalledMessage(t *testing.T) {
 		must(t, err)
 		w.post(wait, "bob asks", key).want(422)
 		w.post(wait, "alice asks", key).want(202, "delayed")
-		_, err = w.admin.Recall(t.Context(), "jobs", moved.ID)
+		_, err = clienthook.Of(w.admin).Recall(t.Context(), "jobs", moved.ID)
 		must(t, err)
 		w.post(wait, "alice asks", key).want(202, "ready").wantDuplicate(false) // the recall has freed the key
 	})

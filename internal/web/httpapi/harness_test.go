@@ -128,7 +128,7 @@ func simulate(t *testing.T, test func(*testing.T, *world), adjust ...func(*Optio
 		defer stop()
 		w.admin = w.dial("root")
 		defer w.admin.Close()
-		must(t, w.admin.CreateTopic(t.Context(), "jobs", 1))
+		must(t, w.admin.CreateTopicWith(t.Context(), "jobs", client.TopicOptions{Queues: 1}))
 		w.addGroup("g")
 
 		o := Options{

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	_ "github.com/leasemq/leasemq/internal/testing/fastlogin"
 	"github.com/leasemq/leasemq/internal/web/webport"
@@ -254,7 +255,7 @@ func TestLimitAppliesToTheClientsOfATrustedProxy(t *testing.T) {
 
 func TestRightToCancelSuffices(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		must(t, w.admin.CreateTopic(t.Context(), "other", 1))
+		must(t, w.admin.CreateTopicWith(t.Context(), "other", client.TopicOptions{Queues: 1}))
 		w.addUser("sender", "send topic:jobs")
 		w.addUser("shop", "send,cancel topic:*")
 		path := w.send("x", as("shop"))

@@ -72,10 +72,7 @@ func (x *exchange) cancel() error {
 
 // locate returns the place and the state of a message in any topic.
 func (x *exchange) locate(ctx context.Context, job client.JobRef) (*client.MessageStatus, error) {
-	if job.Delayed == (client.DelayedID{}) {
-		return x.login.client.FindMessage(ctx, job.ID)
-	}
-	return x.login.client.FindDelayed(ctx, job.Delayed)
+	return x.login.client.FindJob(ctx, client.JobRef{ID: job.ID, Delayed: job.Delayed})
 }
 
 // find returns the message of a job, provided that it belongs to the path's topic.
@@ -86,7 +83,7 @@ func (x *exchange) find(ctx context.Context, job client.JobRef) (*client.Message
 	}
 	// A search by id hides the messages that the user may not see. A search by key names the topic, so it tells a missing
 	// right or a missing topic from a missing message.
-	if _, err = x.login.client.FindMessageByKey(ctx, x.topic, "any key"); err == nil || errors.Is(err, client.ErrMessageNotFound) {
+	if _, err = x.login.client.FindJob(ctx, client.JobRef{Topic: x.topic, UniqueKey: "any key"}); err == nil || errors.Is(err, client.ErrMessageNotFound) {
 		err = fmt.Errorf("%w: the topic %s has no message %s", client.ErrMessageNotFound, x.topic, job.ID)
 	}
 	return nil, summary.ExplainJobNotFound(ctx, x.login.client, job, err, "the route /result returns")

@@ -97,7 +97,7 @@ func BenchmarkFlushedSends(b *testing.B) {
 		must(b, err)
 		defer c.Close()
 		if i == 0 {
-			must(b, c.CreateTopic(b.Context(), "jobs", 8))
+			must(b, c.CreateTopicWith(b.Context(), "jobs", client.TopicOptions{Queues: 8}))
 		}
 		producer, m := c.Producer(client.ProducerOptions{}), &client.Message{Topic: "jobs", Body: []byte(body)}
 		binary.senders = append(binary.senders, func() error {

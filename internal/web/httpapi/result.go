@@ -9,6 +9,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
 	"github.com/leasemq/leasemq/internal/admin/summary"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
 // lateTime is how long after the end of its wait a request still waits for the broker's answer.
@@ -89,7 +90,7 @@ func (x *exchange) awaitJob(job client.JobRef, wait time.Duration) (client.JobVi
 	ctx, cancel := context.WithDeadline(ctx, deadline.Add(lateTime))
 	defer cancel()
 	job.Group = first.Group // another group may begin to read the topic meanwhile
-	last, err := x.login.client.PollJob(ctx, job, time.Until(deadline))
+	last, err := clienthook.Of(x.login.client).PollJob(ctx, job, time.Until(deadline))
 	switch {
 	case err == nil:
 		return last, nil
@@ -105,7 +106,7 @@ func (x *exchange) awaitJob(job client.JobRef, wait time.Duration) (client.JobVi
 func (x *exchange) readJob(job client.JobRef) (client.JobView, error) {
 	ctx, cancel := x.brokerContext()
 	defer cancel()
-	return x.login.client.PollJob(ctx, job, 0)
+	return clienthook.Of(x.login.client).PollJob(ctx, job, 0)
 }
 
 // writeJob responds with the result, the ending or the state of a job.

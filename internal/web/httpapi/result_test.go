@@ -12,6 +12,8 @@ import (
 
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -22,7 +24,7 @@ func obey(ctx context.Context, d *client.Delivery) error {
 	case "reject":
 		return client.ErrReject("no such model")
 	case "huge":
-		d.DiscardResult("it is too large")
+		clienthook.Of(d).DiscardResult("it is too large")
 		return nil
 	case "none":
 		return nil
@@ -78,7 +80,7 @@ func TestOpenJobHasTheReasonOfItsPostponement(t *testing.T) {
 
 func TestAReasonOutsideTheEnumOfHoldupHasItsOwnField(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		must(t, w.admin.PrepareStop(t.Context(), time.Minute))
+		must(t, plumbing.PrepareStop(t.Context(), w.admin, time.Minute))
 		defer w.work(func(context.Context, *client.Delivery) error { return nil })()
 		w.post(jobs+"/messages?wait=5s", "x").want(202, `"state":"ready","holdup_cause":"drain"}`)
 	})
@@ -93,7 +95,7 @@ func TestLongestWait(t *testing.T) {
 
 func TestMessagesThatAreNotFound(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		must(t, w.admin.CreateTopic(t.Context(), "other", 1))
+		must(t, w.admin.CreateTopicWith(t.Context(), "other", client.TopicOptions{Queues: 1}))
 		path := w.send("x")
 		for _, line := range []string{"GET %", "GET %/result", "GET %/output", "POST %/cancel"} {
 			at := func(path string) string { return strings.Replace(line, "%", path, 1) }
@@ -113,7 +115,7 @@ func TestMessagesThatAreNotFound(t *testing.T) {
 func TestDeletedMessagePointsToItsResult(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		must(t, w.admin.UpdateTopicWith(t.Context(), "jobs", client.TopicOptions{MaxAge: 5 * time.Second}))
-		must(t, w.admin.CreateTopic(t.Context(), "other", 1))
+		must(t, w.admin.CreateTopicWith(t.Context(), "other", client.TopicOptions{Queues: 1}))
 		defer w.work(obey)()
 		path := w.post(jobs+"/messages?wait=5s", "x").want(200).header.Get("Location")
 		time.Sleep(time.Minute)

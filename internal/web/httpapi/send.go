@@ -9,6 +9,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/text/tracecontext"
 )
 
@@ -103,7 +104,7 @@ func (x *exchange) store(m client.Message, waits bool) (result client.SendResult
 	ctx, cancel := x.brokerContext()
 	defer cancel()
 	if waits {
-		if err := x.login.client.CheckWait(ctx, x.topic, x.query.Get("group")); err != nil {
+		if err := plumbing.CheckWait(ctx, x.login.client, x.topic, x.query.Get("group")); err != nil {
 			return result, nil, err
 		}
 	}

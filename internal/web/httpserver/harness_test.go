@@ -98,7 +98,7 @@ func within(t *testing.T) context.Context {
 func send(t *testing.T, c *client.Client, topic string, n int) {
 	t.Helper()
 	ctx := within(t)
-	if err := c.CreateTopic(ctx, topic, 1); err != nil {
+	if err := c.CreateTopicWith(ctx, topic, client.TopicOptions{Queues: 1}); err != nil {
 		t.Fatal(err)
 	}
 	p := c.Producer(client.ProducerOptions{})

@@ -74,7 +74,7 @@ func TestASingleBrokerIsNotReadyWhileItsFlushHangs(t *testing.T) {
 			wantAfter(time.Minute, s.ready, http.StatusOK)
 			disk.hangs.Store(true)
 			written := make(chan error, 1)
-			go func() { written <- c.CreateTopic(t.Context(), "t", 1) }()
+			go func() { written <- c.CreateTopicWith(t.Context(), "t", client.TopicOptions{Queues: 1}) }()
 			wantAfter(4*time.Second, s.ready, http.StatusOK)
 			wantAfter(3*time.Second, s.ready, http.StatusServiceUnavailable)
 			wantAfter(0, s.health, http.StatusOK)

@@ -92,7 +92,7 @@ func TestMeasuresOfGroups(t *testing.T) {
 	h.Attach(e)
 	send(t, c, "jobs", 5)
 	s, held := pop(t, c, "pay", "jobs", 4)
-	if err := c.CreateGroup(within(t), "idle", client.GroupRules{}); err != nil {
+	if err := c.CreateGroupWith(within(t), "idle", client.GroupOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	if err := s.Extend(within(t), held[0], patience); err != nil {

@@ -273,7 +273,7 @@ func TestMetricsOfAssignedGroups(t *testing.T) {
 	h, url := start(t)
 	h.Attach(e)
 	ctx := within(t)
-	if err := c.CreateGroup(ctx, "g", client.GroupRules{Assigned: true}); err != nil {
+	if err := c.CreateGroupWith(ctx, "g", client.GroupOptions{Assigned: true}); err != nil {
 		t.Fatal(err)
 	}
 	join := func(topic string) *client.Session {
@@ -288,7 +288,7 @@ func TestMetricsOfAssignedGroups(t *testing.T) {
 		return s
 	}
 	for _, topic := range []string{"jobs", "mails"} {
-		if err := c.CreateTopic(ctx, topic, 4); err != nil {
+		if err := c.CreateTopicWith(ctx, topic, client.TopicOptions{Queues: 4}); err != nil {
 			t.Fatal(err)
 		}
 	}

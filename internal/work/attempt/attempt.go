@@ -86,7 +86,7 @@ const postponement = 5 * time.Second
 //
 // If Begin returns an error, the handler must return it without running the job's code. That postpones the job.
 func Begin(ctx context.Context, d *client.Delivery, decline func(why error) error) (*Attempt, error) {
-	if !d.MayHaveSteps {
+	if !clienthook.Of(d).StepSupport().Admitted {
 		return nil, postponed(errors.New("the broker admits no new jobs with steps: its disk is nearly full, " +
 			"or it has used half of --limit steps"))
 	}
@@ -104,7 +104,7 @@ var ErrUndeclared = errors.New("the job has saved steps, but this worker lacks i
 
 // RequireRecovery postpones the job unless the broker can store the failures of steps, and waits for repeated signals.
 func (a *Attempt) RequireRecovery(name string) error {
-	if a.d.HasStepRecovery {
+	if clienthook.Of(a.d).StepSupport().HasRecovery {
 		return nil
 	}
 	err := fmt.Errorf("step %q has options that need an upgrade of the broker, or of a node of its cluster", name)
@@ -161,7 +161,7 @@ func (a *Attempt) stopLocked(err error) error {
 	}
 	if a.stopped == nil {
 		a.stopped = err
-		a.d.ForceOutcome(err)
+		clienthook.Of(a.d).ForceOutcome(err)
 	}
 	return a.stopped
 }
@@ -308,6 +308,6 @@ func (a *Attempt) wake() {
 func (a *Attempt) NextIsNew() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.loaded && len(a.saved) == 0 && !a.full && a.stopped == nil && a.pausing == nil && !isShuttingDown(a.d) &&
+	return a.loaded && len(a.saved) == 0 && !a.full && a.stopped == nil && a.pausing == nil && !clienthook.Of(a.d).IsShuttingDown() &&
 		!slices.ContainsFunc(a.failures.unhandled, func(f *failure) bool { return f.changes != nil })
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -33,10 +34,10 @@ const (
 type failure struct {
 	step    string
 	kind    failureKind
-	changes []client.StepChange // to be stored when the failure is handled
-	err     error               // what a Go function has got from the step
-	escaped bool                // see Attempt.Escape
-	seen    bool                // the code has begun a step since, perhaps only to replay it in another branch
+	changes []plumbing.StepChange // to be stored when the failure is handled
+	err     error                 // what a Go function has got from the step
+	escaped bool                  // see Attempt.Escape
+	seen    bool                  // the code has begun a step since, perhaps only to replay it in another branch
 	handled bool
 	nextAt  int              // if handled: the index in failures.begun of the step that followed
 	child   client.MessageID // a dead child that a mere retry cannot resume
@@ -207,7 +208,7 @@ func (a *Attempt) handleFailures(next string, isNew bool) error {
 	})
 	a.mu.Unlock()
 
-	var changes []client.StepChange
+	var changes []plumbing.StepChange
 	for _, f := range handled {
 		if f.kind != unsavedRun {
 			changes = append(changes, f.changes...)
@@ -258,12 +259,12 @@ func (a *Attempt) conclude(outcome error, isStopped bool) error {
 		if cause.wasLastTry {
 			a.d.LimitRetries(0)
 		} else if a.d.Failures > 0 {
-			changes = append(changes, client.StepChange{Op: protocol.RestoreFailures, Name: cause.step})
+			changes = append(changes, plumbing.StepChange{Op: protocol.RestoreFailures, Name: cause.step})
 		}
 	}
 	a.tryChange(changes)
 	switch {
-	case isStopped || !IsFailure(outcome) || !a.d.HasStepRecovery:
+	case isStopped || !IsFailure(outcome) || !clienthook.Of(a.d).StepSupport().HasRecovery:
 	case cause.step == "", !cause.escaped && followers != nil:
 		if isDead && timeOut != "" { // the job has gone on, so only the operator can tell whether that is the cause
 			return &advisedError{outcome, fmt.Sprintf(keptTimeOutAdvice, outcome, clip(timeOut, maxNameBytes))}
@@ -286,7 +287,7 @@ func (fs *failures) lastUnansweredWait() string {
 
 // lastChanges returns what an attempt that has not succeeded must still store. If the job dies of a failure that isUncaught,
 // the failures of its other branches are uncaught too, so that one retry repeats them all. The caller holds a.mu.
-func (a *Attempt) lastChanges(isDead, isUncaught bool) (changes []client.StepChange) {
+func (a *Attempt) lastChanges(isDead, isUncaught bool) (changes []plumbing.StepChange) {
 	for _, f := range a.failures.unhandled {
 		switch {
 		case f.isUnstored():
@@ -296,7 +297,7 @@ func (a *Attempt) lastChanges(isDead, isUncaught bool) (changes []client.StepCha
 		case f.kind == unsavedRun && f.escaped:
 			changes = append(changes, f.changes...)
 		case f.kind != unsavedRun && isUncaught && a.followers(f) == nil:
-			changes = append(changes, client.StepChange{Op: protocol.MarkUncaught, Name: f.step})
+			changes = append(changes, plumbing.StepChange{Op: protocol.MarkUncaught, Name: f.step})
 		}
 	}
 	return changes

@@ -13,8 +13,6 @@ import (
 // This file limits how long a failure waits for the functions of parallel steps. Such a function may depend on the one
 // that has failed, and then never ends.
 
-var stallsAt = clienthook.StallsAt.(func(*client.Delivery, time.Time) time.Time)
-
 const (
 	// WaitCheckInterval is the time between two calls of ShouldStopWaiting.
 	WaitCheckInterval = time.Second
@@ -59,7 +57,7 @@ func (a *Attempt) shouldStopWaiting(began time.Time) bool {
 	if a.pausing != nil && !IsFailure(a.pausing) { // a shutdown or a postponement must not cut healthy steps short
 		return false
 	}
-	if at := stallsAt(a.d, began); at.IsZero() || time.Now().Before(at) {
+	if at := clienthook.Of(a.d).StallsAt(began); at.IsZero() || time.Now().Before(at) {
 		return false
 	}
 	a.Warn("an attempt no longer waits for parallel steps that have made no progress for --stalled-after", "running", a.listRunning())

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -62,7 +64,7 @@ func (a *Attempt) reload(name string) (*savedStep, error) {
 func (a *Attempt) list(name string) (map[string]*savedStep, error) {
 	ctx, release := a.requestContext()
 	defer release()
-	list, err := a.d.ListSteps(ctx, name)
+	list, err := clienthook.Of(a.d).ListSteps(ctx, name)
 	if err != nil {
 		return nil, a.Stop(outcomeOf(fmt.Errorf("cannot read the saved steps: %w", err)))
 	}
@@ -115,22 +117,22 @@ func lost(what string, s *client.Step) error {
 	return mistake("%s is lost: %s; %s", what, clip(string(s.Value), minReasonBytes), fromStepAdvice)
 }
 
-// tryChange applies changes that need client.Delivery.HasStepRecovery, and without which the job is still safe.
-func (a *Attempt) tryChange(changes []client.StepChange) {
-	if len(changes) > 0 && a.d.HasStepRecovery {
+// tryChange applies changes that need clienthook.StepSupport.HasRecovery, and without which the job is still safe.
+func (a *Attempt) tryChange(changes []plumbing.StepChange) {
+	if len(changes) > 0 && clienthook.Of(a.d).StepSupport().HasRecovery {
 		ctx, release := a.requestContext()
 		defer release()
-		_, _, _ = a.d.ChangeSteps(ctx, changes)
+		_, _, _ = clienthook.Of(a.d).ChangeSteps(ctx, changes)
 	}
 }
 
 // change applies changes to steps. An error has stopped the attempt. The saving of a value is repeated for as long as
 // that can help, because otherwise its function would run again.
-func (a *Attempt) change(changes ...client.StepChange) ([]protocol.StepResult, error) {
+func (a *Attempt) change(changes ...plumbing.StepChange) ([]protocol.StepResult, error) {
 	ctx, release := a.requestContext()
 	defer release()
 	for pause := 10 * time.Millisecond; ; pause = min(2*pause, saveRetryEvery) {
-		results, full, err := a.d.ChangeSteps(ctx, changes)
+		results, full, err := clienthook.Of(a.d).ChangeSteps(ctx, changes)
 		if err == nil {
 			a.mu.Lock()
 			defer a.mu.Unlock()

@@ -64,7 +64,7 @@ func simulate(t *testing.T, test func(*rig), options ...func(*broker.Options)) {
 		})
 		r.must(err)
 		t.Cleanup(func() { r.c.Close() })
-		r.must(r.c.CreateTopic(r.ctx, "tasks", 2))
+		r.must(r.c.CreateTopicWith(r.ctx, "tasks", client.TopicOptions{Queues: 2}))
 		test(r)
 	})
 }
@@ -179,7 +179,7 @@ func (r *rig) wantState(ref client.JobRef, state string) client.JobView {
 
 func (r *rig) steps(ref client.JobRef) []client.Step {
 	r.Helper()
-	m, err := r.c.FindMessage(r.ctx, ref.ID)
+	m, err := r.c.FindJob(r.ctx, client.JobRef{ID: ref.ID})
 	r.must(err)
 	list, err := r.c.ListSteps(r.ctx, client.StepsOptions{Group: ref.Topic, Topic: ref.Topic, Queue: m.Queue, Offset: m.Offset})
 	r.must(err)

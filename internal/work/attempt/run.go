@@ -9,16 +9,11 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 // This file has the steps that run a function.
-
-var (
-	isShuttingDown    = clienthook.IsShuttingDown.(func(*client.Delivery) bool)
-	isLastAttemptWith = clienthook.IsLastAttemptWith.(func(*client.Delivery, int) bool)
-	followStepRetries = clienthook.FollowStepRetries.(func(*client.Delivery, func() (int, bool)))
-)
 
 // RunError is the failure of a function as it is stored. As the error of a method, it is the final failure of a step, and
 // has not stopped the attempt.
@@ -68,7 +63,7 @@ func (a *Attempt) beginRun(name string, hasStarted bool) (value []byte, saved bo
 	case hasStarted:
 	case a.stopped != nil: // a concurrent step has paused the attempt, and does not wait for this one
 		return nil, false, a.stopped
-	case isShuttingDown(a.d) && !a.failures.hasUnsaved(): // another worker would repeat the step that has failed
+	case clienthook.Of(a.d).IsShuttingDown() && !a.failures.hasUnsaved(): // another worker would repeat the step that has failed
 		return nil, false, a.pause(&postponedError{client.ErrShutdown, 0})
 	}
 	a.used[name] = true
@@ -104,7 +99,7 @@ func (a *Attempt) Save(name string, value []byte, ran time.Duration) ([]byte, er
 		defer a.mu.Unlock()
 		a.endRun(name, true)
 	}()
-	results, err := a.change(client.StepChange{Op: protocol.SaveValue, Name: name, Value: value, Duration: ran})
+	results, err := a.change(plumbing.StepChange{Op: protocol.SaveValue, Name: name, Value: value, Duration: ran})
 	if err != nil || results[0].Added {
 		return value, err
 	}
@@ -141,7 +136,7 @@ func (e *retryingError) Unwrap() []error { return []error{e.error, ErrRetrying} 
 func (a *Attempt) Fail(name string, try FailedTry) error {
 	f := &failure{step: name, kind: unsavedRun, err: try.Err, wasLastTry: isRejection(try.Err) || a.IsLastTry(try.Retries)}
 	stored := RunError{clip(try.Type, protocol.MaxFieldBytes), clip(try.Text, maxErrorBytes)}
-	f.changes = []client.StepChange{{Op: protocol.NoteFailure, Name: name, Key: stored.Type, Value: []byte(stored.Text), Duration: try.Ran}}
+	f.changes = []plumbing.StepChange{{Op: protocol.NoteFailure, Name: name, Key: stored.Type, Value: []byte(stored.Text), Duration: try.Ran}}
 
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -174,13 +169,13 @@ func (a *Attempt) IsLastTry(retries *int) bool {
 	if retries == nil {
 		return a.d.IsLastAttempt()
 	}
-	return isLastAttemptWith(a.d, *retries)
+	return clienthook.Of(a.d).IsLastAttemptWith(*retries)
 }
 
 // Tries returns what decides whether a try of a step is its last: the job's failures that still count, and whether one
 // more reaches the group's limit.
 func (a *Attempt) Tries() (failures int, isAtGroupLimit bool) {
-	isAtGroupLimit = isLastAttemptWith(a.d, math.MaxInt)
+	isAtGroupLimit = clienthook.Of(a.d).IsLastAttemptWith(math.MaxInt)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.firstNewCall != noCall {
@@ -198,7 +193,7 @@ func (a *Attempt) SetRetries(name string, retries int) {
 	}
 	if a.ownRetries == nil {
 		a.ownRetries = map[string]int{}
-		followStepRetries(a.d, a.runningRetries)
+		clienthook.Of(a.d).FollowStepRetries(a.runningRetries)
 	}
 	a.ownRetries[name] = retries
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -20,12 +21,12 @@ func (a *Attempt) Sleep(name string, d time.Duration) error {
 	if err != nil {
 		return err
 	}
-	_, err = a.await(s, client.StepChange{Op: protocol.StartSleep, Name: name, Duration: d})
+	_, err = a.await(s, plumbing.StepChange{Op: protocol.StartSleep, Name: name, Duration: d})
 	return err
 }
 
 // await returns the state of a step that has ended, and otherwise suspends the job. s may be nil.
-func (a *Attempt) await(s *savedStep, changes ...client.StepChange) (protocol.StepState, error) {
+func (a *Attempt) await(s *savedStep, changes ...plumbing.StepChange) (protocol.StepState, error) {
 	if s != nil && s.State != protocol.StepOpen {
 		return s.State, nil
 	}
@@ -48,7 +49,7 @@ type Signal struct {
 
 // Wait returns the value of the oldest unread signal with a name, or suspends the job until there is one.
 func (a *Attempt) Wait(name string, signal Signal) (value []byte, timedOut bool, err error) {
-	change := client.StepChange{Op: protocol.AwaitSignal, Name: name, Duration: signal.Timeout}
+	change := plumbing.StepChange{Op: protocol.AwaitSignal, Name: name, Duration: signal.Timeout}
 	if signal.Name != name {
 		change.Key = signal.Name
 	}
@@ -171,8 +172,8 @@ type Child struct {
 	InheritsPriority bool
 }
 
-func (a *Attempt) sending(op protocol.StepOp, name string, c Child) client.StepChange {
-	return client.StepChange{Op: op, Name: name, Key: c.Key, Child: a.childOf(c.Message, name, c.Key), InheritPriority: c.InheritsPriority}
+func (a *Attempt) sending(op protocol.StepOp, name string, c Child) plumbing.StepChange {
+	return plumbing.StepChange{Op: op, Name: name, Key: c.Key, Child: a.childOf(c.Message, name, c.Key), InheritPriority: c.InheritsPriority}
 }
 
 // Gather sends each child whose key the step has not sent before, and suspends the job until all children of the step
@@ -194,7 +195,7 @@ func (a *Attempt) Gather(name string, children []Child, timeout time.Duration) (
 		return nil, false, err
 	}
 	if len(changes) > 0 || s.State == protocol.StepOpen {
-		if _, err = a.await(nil, append(changes, client.StepChange{Op: protocol.AwaitChildren, Name: name})...); err != nil {
+		if _, err = a.await(nil, append(changes, plumbing.StepChange{Op: protocol.AwaitChildren, Name: name})...); err != nil {
 			return nil, false, err
 		}
 		if s, err = a.reload(name); err != nil {
@@ -213,7 +214,7 @@ func (a *Attempt) Gather(name string, children []Child, timeout time.Duration) (
 			return nil, false, a.suspend()
 		case protocol.StepFailed:
 			x.Value = bytes.ToValidUTF8(x.Value[:min(len(x.Value), protocol.MaxFieldBytes)], nil)
-			f.changes = append(f.changes, client.StepChange{Op: protocol.CloseChild, Name: name, Key: c.Key, Value: x.Value})
+			f.changes = append(f.changes, plumbing.StepChange{Op: protocol.CloseChild, Name: name, Key: c.Key, Value: x.Value})
 			if x.Ending != client.EndingDead {
 				f.kind = goneChildren
 			} else if needsRepair(string(x.Value)) {
@@ -235,7 +236,7 @@ func (a *Attempt) Gather(name string, children []Child, timeout time.Duration) (
 }
 
 // unsent returns the changes that add the step s, which may be nil, and the children that it lacks.
-func (a *Attempt) unsent(name string, s *savedStep, children []Child, timeout time.Duration) (changes []client.StepChange, err error) {
+func (a *Attempt) unsent(name string, s *savedStep, children []Child, timeout time.Duration) (changes []plumbing.StepChange, err error) {
 	if len(children) > protocol.MaxJobChildren {
 		return nil, a.Reject("step %q has %d children, but the limit is %d: let each child do more, or gather in two levels",
 			name, len(children), protocol.MaxJobChildren)
@@ -251,7 +252,7 @@ func (a *Attempt) unsent(name string, s *savedStep, children []Child, timeout ti
 		}
 	}
 	if len(changes) > 0 { // a step that a retry has reopened takes the time-out of the current code
-		changes = slices.Insert(changes, 0, client.StepChange{Op: protocol.BeginGather, Name: name, Duration: timeout})
+		changes = slices.Insert(changes, 0, plumbing.StepChange{Op: protocol.BeginGather, Name: name, Duration: timeout})
 	}
 	return changes, nil
 }

@@ -15,6 +15,8 @@ import (
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/backup"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/work/attempt"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -161,8 +163,8 @@ func TestAFormerHolderCannotChangeOrListSteps(t *testing.T) {
 		r.must(err)
 		time.Sleep(3 * time.Second)
 		d := batch.Deliveries[0]
-		_, _, err = d.ChangeSteps(r.ctx, []client.StepChange{{Op: protocol.SendChild, Name: "a", Child: message("child", "")}})
-		if _, listed := d.ListSteps(r.ctx, ""); !errors.Is(err, client.ErrStale) || !errors.Is(listed, client.ErrStale) {
+		_, _, err = clienthook.Of(d).ChangeSteps(r.ctx, []plumbing.StepChange{{Op: protocol.SendChild, Name: "a", Child: message("child", "")}})
+		if _, listed := clienthook.Of(d).ListSteps(r.ctx, ""); !errors.Is(err, client.ErrStale) || !errors.Is(listed, client.ErrStale) {
 			r.Errorf("a change gives %v, and a list gives %v", err, listed)
 		}
 		r.wantNoSteps()
@@ -186,7 +188,7 @@ func TestSignals(t *testing.T) {
 			}
 		}
 		signal(ref, "early", "", false, client.ErrSignalTooEarly)
-		r.must(r.c.CreateGroup(r.ctx, "tasks", client.GroupRules{}))
+		r.must(r.c.CreateGroupWith(r.ctx, "tasks", client.GroupOptions{}))
 		r.must(r.c.PauseGroup(r.ctx, "tasks", time.Second))
 		r.work("tasks")
 		signal(ref, "early", "1", false, nil)
@@ -465,7 +467,7 @@ func TestChildrenThatNothingAwaitsAreCancelledBeforeTheirFirstWorkerStarts(t *te
 func TestAChildWithTheKeyThatItsAncestorBlocksIsRefused(t *testing.T) {
 	simulate(t, func(r *rig) {
 		keyed := func(tag string) *client.Message { return &client.Message{Topic: "tasks", Tag: tag, OrderKey: "k"} }
-		r.must(r.c.CreateGroup(r.ctx, "tasks", client.GroupRules{Ordered: true}))
+		r.must(r.c.CreateGroupWith(r.ctx, "tasks", client.GroupOptions{Ordered: true}))
 		r.task("middle", func(j *job) error { return j.answer(j.call("leaf", keyed("leaf"), 0)) })
 		r.task("parent", func(j *job) error { return j.answer(j.call("middle", message("middle", ""), 0)) })
 		r.work("tasks")
@@ -478,7 +480,7 @@ func TestJobsThatAwaitEachOthersKeysDoNotDeadlock(t *testing.T) {
 		keyed := func(tag, key, body string) *client.Message {
 			return &client.Message{Topic: "tasks", Tag: tag, OrderKey: key, Body: []byte(body)}
 		}
-		r.must(r.c.CreateGroup(r.ctx, "tasks", client.GroupRules{Ordered: true}))
+		r.must(r.c.CreateGroupWith(r.ctx, "tasks", client.GroupOptions{Ordered: true}))
 		r.task("leaf", func(*job) error { return nil })
 		for name, timeout := range map[string]time.Duration{"unlimited": 0, "limited": time.Minute} {
 			r.task(name, func(j *job) error {

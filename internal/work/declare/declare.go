@@ -12,6 +12,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -44,26 +45,24 @@ func (g Group) Apply(ctx context.Context, c *client.Client, log *slog.Logger) (c
 	}
 	err = untilAnswered(ctx, log.With("group", g.Name), "cannot create a group; retrying", func() error {
 		// It looks first, because a user who may only consume is not allowed to send CREATE_GROUP.
-		_, err := c.GroupRules(ctx, g.Name)
+		_, err := clienthook.Of(c).GroupRules(ctx, g.Name)
 		if errors.Is(err, client.ErrGroupNotFound) {
-			err = c.CreateGroup(ctx, g.Name, g.All)
+			err = plumbing.CreateGroup(ctx, c, g.Name, g.All)
 		}
 		if err != nil && !errors.Is(err, client.ErrExists) {
 			return err
 		}
 		if stated != (client.GroupRules{}) {
-			err := roundTrip(ctx, c, protocol.OpStateRules, &protocol.GroupRequest{Name: g.Name, Rules: stated}, nil)
+			err := clienthook.Of(c).Call(ctx, protocol.OpStateRules, nil, &protocol.GroupRequest{Name: g.Name, Rules: stated}, nil)
 			if err != nil && !errors.Is(err, client.ErrUnsupported) {
 				return err
 			}
 		}
-		current, err = c.GroupRules(ctx, g.Name)
+		current, err = clienthook.Of(c).GroupRules(ctx, g.Name)
 		return err
 	})
 	return current, err
 }
-
-var roundTrip = clienthook.RoundTrip.(func(context.Context, *client.Client, protocol.Opcode, protocol.Body, protocol.Body) error)
 
 // MaxRetries is the most retries that a task can ask for, because a group's limit on failures is at most 254.
 const MaxRetries = 253

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
 const ownTopicHint = "to run a task on workers of its own, give it a topic: topic= in Python, a queue in Django, task.Topic in Go"
@@ -22,7 +23,7 @@ func CheckFilter(ctx context.Context, c *client.Client, log *slog.Logger, group,
 	var matched []string
 	var filterSize int
 	err := untilAnswered(ctx, log.With("group", group), "cannot read a group's filter; retrying", func() (err error) {
-		matched, filterSize, err = c.MatchFilter(ctx, group, topic, tasks...)
+		matched, filterSize, err = clienthook.Of(c).MatchFilter(ctx, group, topic, tasks...)
 		if errors.Is(err, client.ErrGroupNotFound) || errors.Is(err, client.ErrTopicNotFound) {
 			return nil
 		}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -41,9 +42,9 @@ type KeyRule struct {
 
 func (r KeyRule) isStated() bool { return r.For != 0 || r.Until != "" }
 
-func (r KeyRule) wire() client.UniqueRule {
+func (r KeyRule) wire() plumbing.UniqueRule {
 	until, _ := uniqueUntilRule.ParseWord(string(r.Until)) // an empty word gives window
-	return client.UniqueRule{Tag: r.Task, Until: protocol.UniqueUntil(until), ForMs: uint32(r.For.Milliseconds()), Declared: true}
+	return plumbing.UniqueRule{Tag: r.Task, Until: protocol.UniqueUntil(until), ForMs: uint32(r.For.Milliseconds()), Declared: true}
 }
 
 // Keys is what a program states about the unique keys of one topic. It has a rule for each of the program's tasks.
@@ -101,7 +102,7 @@ func lacksRoom(err error) bool {
 
 // store makes one attempt. It looks first, because a user who may only consume is not allowed to change the topic.
 func (k Keys) store(ctx context.Context, c *client.Client, log *slog.Logger) error {
-	has, err := c.UniqueRules(ctx, k.Topic)
+	has, err := plumbing.UniqueRules(ctx, c, k.Topic)
 	switch missing := errors.Is(err, client.ErrTopicNotFound); {
 	case (missing || errors.Is(err, client.ErrNotAllowed)) && !slices.ContainsFunc(k.Rules, KeyRule.isStated):
 		return nil
@@ -113,7 +114,7 @@ func (k Keys) store(ctx context.Context, c *client.Client, log *slog.Logger) err
 	case err != nil:
 		return fmt.Errorf("cannot read the rules for the unique keys of the topic %s: %w", k.Topic, err)
 	}
-	var changed []client.UniqueRule
+	var changed []plumbing.UniqueRule
 	var removed []string
 	for _, r := range k.Rules {
 		if stored := has.Of(r.Task); r.isStated() && stored != r.wire() {
@@ -122,7 +123,7 @@ func (k Keys) store(ctx context.Context, c *client.Client, log *slog.Logger) err
 			removed = append(removed, r.Task)
 		}
 	}
-	err = c.SetUniqueRules(ctx, k.Topic, changed, removed...)
+	err = plumbing.SetUniqueRules(ctx, c, k.Topic, changed, removed...)
 	if errors.Is(err, client.ErrNotAllowed) {
 		return k.refusal(&has, changed, err)
 	}
@@ -134,7 +135,7 @@ func (k Keys) store(ctx context.Context, c *client.Client, log *slog.Logger) err
 
 // refusal returns the error for a user who may not store the changed rules. It is nil if the topic's own rule does the
 // same. A rule that no task states any more is left to the operator.
-func (k Keys) refusal(has *client.UniqueRules, changed []client.UniqueRule, cause error) error {
+func (k Keys) refusal(has *protocol.ListUniqueRulesAnswer, changed []plumbing.UniqueRule, cause error) error {
 	var commands []string
 	for _, r := range changed {
 		got := has.Of(r.Tag)
@@ -215,9 +216,9 @@ func readTopicKeys(ctx context.Context, c *client.Client, topic string) (has Key
 	if err != nil || i < 0 {
 		return has, false, err
 	}
-	rules, err := c.TopicRules(ctx)
+	rules, err := plumbing.TopicRules(ctx, c)
 	until, forMs := client.UniqueUntil(rules[topics[i].ID].UniqueUntil.String()), topics[i].UniqueKeyMs
-	if own, err := c.UniqueRules(ctx, topic); err == nil { // only this answer tells a stated day from no limit
+	if own, err := plumbing.UniqueRules(ctx, c, topic); err == nil { // only this answer tells a stated day from no limit
 		forMs = own.Topic.ForMs
 	}
 	return KeyRule{For: time.Duration(forMs) * time.Millisecond, Until: until}, true, err

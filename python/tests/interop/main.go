@@ -66,5 +66,5 @@ func run() error {
 	task.HandleWithResult(&mux, double, func(_ context.Context, a struct{ D task.Duration }) (task.Duration, error) {
 		return 2 * a.D, nil
 	})
-	return mux.Run(ctx, c, client.ConsumerOptions{})
+	return mux.Work(ctx, c)
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/web/console/consoletest"
 )
 
@@ -38,7 +39,7 @@ func TestTopicGroupAndMessageAreCreatedInTheBrowser(t *testing.T) {
 		"max-rate", "100")
 	b.press("dialog", "Create")
 	b.shows("Created group mailer")
-	r, err := w.Client.GroupRules(ctx, "mailer")
+	r, err := clienthook.Of(w.Client).GroupRules(ctx, "mailer")
 	if err != nil || r.InvisibleMs != 120_000 || r.MaxFailures != 5 || !r.Ordered || r.MaxRate != 100 {
 		t.Errorf("%+v, %v", r, err)
 	}

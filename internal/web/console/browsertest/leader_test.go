@@ -3,6 +3,7 @@ package browsertest
 import (
 	"testing"
 
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/web/console/consoletest"
 )
 
@@ -25,7 +26,7 @@ func TestPageMarksOldDataWithoutALeader(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	if err := c.CreateTopic(t.Context(), "invoices", 1); err != nil {
+	if err := c.CreateTopicWith(t.Context(), "invoices", client.TopicOptions{Queues: 1}); err != nil {
 		t.Fatal(err)
 	}
 	missing.Store(false)

@@ -4,18 +4,19 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 )
 
 func TestOverviewShowsRetryingJobsAndUnreadTopics(t *testing.T) {
 	w := startWork(t)
 	slow := client.GroupRules{BackOffMinMs: 3_600_000, BackOffMaxMs: 3_600_000}
-	if err := w.Client.UpdateGroup(t.Context(), "cards", slow); err != nil {
+	if err := plumbing.UpdateGroup(t.Context(), w.Client, "cards", slow); err != nil {
 		t.Fatal(err)
 	}
 	if err := w.Holder.Fail(t.Context(), w.Leased, "no route"); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.Client.CreateTopic(t.Context(), "invoices", 1); err != nil {
+	if err := w.Client.CreateTopicWith(t.Context(), "invoices", client.TopicOptions{Queues: 1}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := w.Client.Producer(client.ProducerOptions{}).Send(t.Context(), &client.Message{Topic: "invoices"}); err != nil {

@@ -14,10 +14,10 @@ func TestQueuesOfAnAssignedGroup(t *testing.T) {
 	w := startWork(t)
 	ctx, cancel := context.WithTimeout(t.Context(), consoletest.Patience)
 	defer cancel()
-	if err := w.Client.CreateTopic(ctx, "shared", 2); err != nil {
+	if err := w.Client.CreateTopicWith(ctx, "shared", client.TopicOptions{Queues: 2}); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.Client.CreateGroup(ctx, "owners", client.GroupRules{Assigned: true}); err != nil {
+	if err := w.Client.CreateGroupWith(ctx, "owners", client.GroupOptions{Assigned: true}); err != nil {
 		t.Fatal(err)
 	}
 	member := func(id, topic string) {

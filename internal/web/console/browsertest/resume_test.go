@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/web/console/consoletest"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -55,13 +57,13 @@ func (j *stepJob) pop() {
 	j.held = batch.Deliveries[0]
 }
 
-func (j *stepJob) store(changes ...client.StepChange) {
+func (j *stepJob) store(changes ...plumbing.StepChange) {
 	j.T.Helper()
-	_, _, err := j.held.ChangeSteps(j.T.Context(), changes)
+	_, _, err := clienthook.Of(j.held).ChangeSteps(j.T.Context(), changes)
 	j.check(err)
 }
 
-func (j *stepJob) suspendIn(changes ...client.StepChange) {
+func (j *stepJob) suspendIn(changes ...plumbing.StepChange) {
 	j.T.Helper()
 	j.store(changes...)
 	_, err := j.session.ChangeInvisible(j.T.Context(), []client.Change{{Delivery: j.held, Cause: protocol.CauseSuspended}})
@@ -72,8 +74,8 @@ func (j *stepJob) reject() { j.check(j.session.Reject(j.T.Context(), j.held, "no
 
 func (j *stepJob) page() string { return "message?id=" + j.held.ID.String() }
 
-func savedRun(name string, took time.Duration) client.StepChange {
-	return client.StepChange{Op: protocol.SaveValue, Name: name, Value: []byte("1"), Duration: took}
+func savedRun(name string, took time.Duration) plumbing.StepChange {
+	return plumbing.StepChange{Op: protocol.SaveValue, Name: name, Value: []byte("1"), Duration: took}
 }
 
 func (b *tab) sendSignal(value string) {
@@ -87,7 +89,7 @@ func (b *tab) sendSignal(value string) {
 func TestAFinishedJobShowsHowLongItsStepsReallyTook(t *testing.T) {
 	j := sendStepJob(startWork(t))
 	b := openTab(t, j.URL)
-	j.suspendIn(savedRun("pack", 4*time.Hour), savedRun("label", time.Hour), client.StepChange{Op: protocol.StartSleep, Name: "nap", Duration: 72 * time.Hour})
+	j.suspendIn(savedRun("pack", 4*time.Hour), savedRun("label", time.Hour), plumbing.StepChange{Op: protocol.StartSleep, Name: "nap", Duration: 72 * time.Hour})
 	b.show("suspended?q=order_id:77")
 	b.showsRow(`{"order_id":77}`, "nap")
 	b.show(j.page())
@@ -96,7 +98,7 @@ func TestAFinishedJobShowsHowLongItsStepsReallyTook(t *testing.T) {
 	b.shows("Woke the job")
 	for _, turn := range []string{"turn 1", "turn 2"} {
 		j.pop()
-		j.suspendIn(client.StepChange{Op: protocol.AwaitSignal, Name: turn, Key: "chat", Duration: 72 * time.Hour})
+		j.suspendIn(plumbing.StepChange{Op: protocol.AwaitSignal, Name: turn, Key: "chat", Duration: 72 * time.Hour})
 		b.show("suspended")
 		b.show(j.page())
 		b.shows(`waits for the signal "chat"`)
@@ -122,10 +124,10 @@ func TestAFinishedJobShowsHowLongItsStepsReallyTook(t *testing.T) {
 func TestAPersonReplacesASignalAndRetriesFromAStep(t *testing.T) {
 	j := sendStepJob(startWork(t))
 	b := openTab(t, j.URL)
-	j.suspendIn(savedRun("check", 0), savedRun(consoletest.Hostile, 0), client.StepChange{Op: protocol.AwaitSignal, Name: "approved"})
+	j.suspendIn(savedRun("check", 0), savedRun(consoletest.Hostile, 0), plumbing.StepChange{Op: protocol.AwaitSignal, Name: "approved"})
 	j.Act("signal", url.Values{"id": {j.held.ID.String()}, "name": {"approved"}}, http.StatusOK, nil)
 	j.pop()
-	j.store(client.StepChange{Op: protocol.MarkUncaught, Name: "approved"})
+	j.store(plumbing.StepChange{Op: protocol.MarkUncaught, Name: "approved"})
 	j.reject()
 	b.show(j.page())
 	b.showsRow("Failed step", "approved", "could not read its signal")
@@ -134,7 +136,7 @@ func TestAPersonReplacesASignalAndRetriesFromAStep(t *testing.T) {
 	b.press("#content", "Retry")
 
 	j.pop()
-	j.store(client.StepChange{Op: protocol.NoteFailure, Name: "charge", Key: "Declined", Value: []byte("no funds")}, savedRun("release", 0))
+	j.store(plumbing.StepChange{Op: protocol.NoteFailure, Name: "charge", Key: "Declined", Value: []byte("no funds")}, savedRun("release", 0))
 	j.check(j.session.Reject(t.Context(), j.held, `step "charge" failed and "release" followed: dlq retry --from-step`))
 	b.shows("retried 1 message")
 	b.show("suspended")
@@ -147,7 +149,7 @@ func TestAPersonReplacesASignalAndRetriesFromAStep(t *testing.T) {
 	b.press("dialog", "Forget and retry")
 	b.showsRow("retried from here")
 	j.pop()
-	if left, err := j.held.ListSteps(t.Context(), ""); err != nil || len(left.Steps) != 2 || left.Steps[0].Name != "check" || left.Rewinds != 1 {
+	if left, err := clienthook.Of(j.held).ListSteps(t.Context(), ""); err != nil || len(left.Steps) != 2 || left.Steps[0].Name != "check" || left.Rewinds != 1 {
 		t.Errorf("the job has %+v, %v", left, err)
 	}
 }
@@ -157,9 +159,9 @@ func TestARetryOfAChildPointsToItsDeadParent(t *testing.T) {
 	b := openTab(t, parent.URL)
 	id := parent.held.ID.String()
 	part := &client.Message{Topic: "parts", Properties: []client.Property{{Name: "leasemq-parent", Value: id}}}
-	parent.store(client.StepChange{Op: protocol.SendChild, Name: "mail", Child: &client.Message{Topic: "mails", Properties: part.Properties}})
-	parent.store(client.StepChange{Op: protocol.BeginGather, Name: "build"})
-	parent.suspendIn(client.StepChange{Op: protocol.AddChild, Name: "build", Child: part}, client.StepChange{Op: protocol.AwaitChildren, Name: "build"})
+	parent.store(plumbing.StepChange{Op: protocol.SendChild, Name: "mail", Child: &client.Message{Topic: "mails", Properties: part.Properties}})
+	parent.store(plumbing.StepChange{Op: protocol.BeginGather, Name: "build"})
+	parent.suspendIn(plumbing.StepChange{Op: protocol.AddChild, Name: "build", Child: part}, plumbing.StepChange{Op: protocol.AwaitChildren, Name: "build"})
 	child := leaseJob(parent.Work, "parts")
 	child.reject()
 	parent.pop()
@@ -188,7 +190,7 @@ func TestARetryOfAChildPointsToItsDeadParent(t *testing.T) {
 
 func TestAResetCountsSuspendedJobsSeparately(t *testing.T) {
 	j := sendStepJob(startWork(t))
-	j.suspendIn(client.StepChange{Op: protocol.AwaitSignal, Name: "approved"})
+	j.suspendIn(plumbing.StepChange{Op: protocol.AwaitSignal, Name: "approved"})
 	b := openTab(t, j.URL)
 	b.show("group?group=orders")
 	for to, want := range map[string]string{"latest": "without their remaining steps: 1.", "1ms": "keep waiting: 1."} {

@@ -133,7 +133,7 @@ func StartWork(t *testing.T, newConsole NewConsole) *Work {
 		c.Close()
 		w.Stop()
 	})
-	if err := c.CreateTopic(ctx, "payments", 1); err != nil {
+	if err := c.CreateTopicWith(ctx, "payments", client.TopicOptions{Queues: 1}); err != nil {
 		t.Fatal(err)
 	}
 	producer := c.Producer(client.ProducerOptions{})

@@ -14,6 +14,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/step"
 	"github.com/leasemq/leasemq/client/task"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 )
 
@@ -23,7 +24,7 @@ func (w *Work) FailTasks(group string, tags []string, reject bool) {
 	ctx, cancel := context.WithTimeout(w.T.Context(), Patience)
 	defer cancel()
 	rules := client.GroupOptions{BackOff: client.BackOffFixed, BackOffMin: time.Hour}
-	if err := errors.Join(w.Client.CreateTopic(ctx, group, 1), w.Client.CreateGroupWith(ctx, group, rules)); err != nil {
+	if err := errors.Join(w.Client.CreateTopicWith(ctx, group, client.TopicOptions{Queues: 1}), w.Client.CreateGroupWith(ctx, group, rules)); err != nil {
 		w.T.Fatal(err)
 	}
 	s, err := w.Client.Register(ctx, group, client.RegisterOptions{})
@@ -126,7 +127,7 @@ func (w *Work) SendUsers(topic string, n int) []client.SendResult {
 	for i := range batch {
 		batch[i] = &client.Message{Key: fmt.Sprint("user", i), UniqueKey: fmt.Sprint("signup-", i), Body: []byte("x")}
 	}
-	created := w.Client.CreateTopic(w.T.Context(), topic, 2)
+	created := w.Client.CreateTopicWith(w.T.Context(), topic, client.TopicOptions{Queues: 2})
 	sent, err := w.Client.Producer(client.ProducerOptions{}).SendBatch(w.T.Context(), topic, batch)
 	if err := errors.Join(created, err); err != nil {
 		w.T.Fatal(err)
@@ -166,7 +167,7 @@ func (w *Work) StartStepJob() (id string, suspensions <-chan struct{}) {
 	ctx, stop := context.WithCancel(context.Background())
 	settled, stopped := make(chan struct{}, 10), make(chan error)
 	go func() {
-		stopped <- mux.Run(ctx, w.Client, client.ConsumerOptions{OnSettled: func(*client.Delivery, error) { settled <- struct{}{} }})
+		stopped <- mux.Work(ctx, w.Client, func(o *client.ConsumerOptions) { o.OnSettled = func(*client.Delivery, error) { settled <- struct{}{} } })
 	}()
 	w.T.Cleanup(func() { stop(); <-stopped })
 	job, err := parent.Send(ctx, w.Client.Producer(client.ProducerOptions{Create: true}), task.None{})
@@ -204,7 +205,7 @@ func (w *Work) RunShop() (order17 client.MessageID) {
 	add(HostileTask, refuse)
 	ended := make(chan error, 1)
 	go func() {
-		ended <- mux.Run(ctx, w.Client, client.ConsumerOptions{Workers: 4, Logger: slog.New(slog.DiscardHandler)})
+		ended <- mux.Work(ctx, w.Client, client.Handlers(4), func(o *client.ConsumerOptions) { o.Logger = slog.New(slog.DiscardHandler) })
 	}()
 	w.T.Cleanup(func() { stop(); <-ended })
 
@@ -234,7 +235,7 @@ func (w *Work) RunShop() (order17 client.MessageID) {
 	testwait.Until(w.T, "all jobs were tried", func() bool {
 		schedules, err := w.Client.Schedules(ctx, "tasks")
 		list, err2 := w.Client.Tasks(ctx, client.TaskQuery{Group: "tasks"})
-		leased, _ := w.Client.CountLeases(ctx, "tasks", "")
+		leased, _ := plumbing.CountLeases(ctx, w.Client, "tasks", "")
 		return err == nil && err2 == nil && leased > 0 && schedules[0].LastRun == "dead" && schedules[0].Undeclared && len(list.Tasks) == 6 &&
 			!slices.ContainsFunc(list.Tasks, func(x client.TaskInfo) bool {
 				return x.Name != "shop.render" && x.LastHour == client.TaskAttempts{} || x.Name == "shop.charge" && x.LastHour.Died < 2

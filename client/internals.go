@@ -1,0 +1,118 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// This file lists what the rest of the module may use beyond the API. clienthook.Of returns these types. An operation that
+// only calls an unexported method is documented there.
+type (
+	clientInternals   struct{ Owner *Client }
+	producerInternals struct{ Owner *Producer }
+	deliveryInternals struct{ Owner *Delivery }
+
+	clientDoor   = clienthook.Door[clientInternals]
+	producerDoor = clienthook.Door[producerInternals]
+	deliveryDoor = clienthook.Door[deliveryInternals]
+
+	stepChange = clienthook.StepChange[Message]
+)
+
+// Call performs a request for which Client has no method. illegal is the result of validating it; if that is not nil,
+// nothing is sent. request and answer may be nil if they have no body.
+func (c clientInternals) Call(ctx context.Context, op protocol.Opcode, illegal error, request, answer protocol.Body) error {
+	if illegal == nil && answer != nil && op.AnswerAliasesFrame() {
+		return c.Owner.link.roundTripAliased(ctx, op, request, answer)
+	}
+	return c.Owner.admin(ctx, op, illegal, request, answer)
+}
+
+// Abort closes the client without sending the messages that SendAsync has queued.
+func (c clientInternals) Abort() {
+	c.Owner.link.close()
+	c.Owner.Close()
+}
+
+// ShareWill makes the client pass the socket of each later will to share. The will then takes effect only when the other
+// process has ended too.
+func (c clientInternals) ShareWill(share clienthook.ShareSocket) {
+	c.Owner.link.will.share.Store(&share)
+}
+
+// AvoidWillBehindProxy makes the client use the close grace instead of a will on every connection that leads through a proxy.
+// Call it before any consumer runs.
+func (c clientInternals) AvoidWillBehindProxy() { c.Owner.link.will.avoidsProxies.Store(true) }
+
+func (c clientInternals) GroupRules(ctx context.Context, name string) (GroupRules, error) {
+	return c.Owner.groupRules(ctx, name)
+}
+
+func (c clientInternals) HiddenGroups(ctx context.Context) (map[string]int, error) {
+	return c.Owner.hiddenGroups(ctx)
+}
+
+func (c clientInternals) MatchFilter(ctx context.Context, group, topic string, tags ...string) (matched []string, all int, err error) {
+	return c.Owner.matchFilter(ctx, group, topic, tags...)
+}
+
+func (c clientInternals) PollJob(ctx context.Context, job JobRef, await time.Duration) (JobView, error) {
+	return c.Owner.pollJob(ctx, job, await)
+}
+
+func (c clientInternals) Recall(ctx context.Context, topic string, ids ...DelayedID) ([]error, error) {
+	return c.Owner.recall(ctx, topic, ids...)
+}
+
+// SetID replaces the random id of an idempotent producer that has not sent anything. The id must not be 0. The broker
+// treats the n-th messages of all producers with one id as the same message, whatever their topics and bodies.
+func (p producerInternals) SetID(id uint64) { p.Owner.id = id }
+
+// SendInKeyOrder sends as many of the first messages as fit into one request, and returns their results. No message is
+// stored unless the earlier valid ones with its order key are. The messages must not select a queue.
+func (p producerInternals) SendInKeyOrder(ctx context.Context, topic string, messages []*Message) []SendResult {
+	return p.Owner.sendInKeyOrder(ctx, topic, messages)
+}
+
+// Released versions of the module otelleasemq use ReportUnsent and plumbing.HasRoomFor, so their signatures must not change.
+
+func (p producerInternals) ReportUnsent(topic string, err error) { p.Owner.reportUnsent(topic, err) }
+
+// HasRoomFor works without a producer too.
+func (producerInternals) HasRoomFor(m *Message, more []Property) bool { return m.hasRoomFor(more...) }
+
+// StepSupport returns what the pop has said about the job's steps. Only tests may change it.
+func (d deliveryInternals) StepSupport() *clienthook.StepSupport { return &d.Owner.stepSupport }
+
+func (d deliveryInternals) ListSteps(ctx context.Context, name string) (JobSteps, error) {
+	return d.Owner.listSteps(ctx, name)
+}
+
+func (d deliveryInternals) ChangeSteps(ctx context.Context, changes []stepChange) (results []protocol.StepResult, full bool, err error) {
+	return d.Owner.changeSteps(ctx, changes)
+}
+
+func (d deliveryInternals) ForceOutcome(err error) { d.Owner.forceOutcome(err) }
+
+func (d deliveryInternals) DiscardResult(reason string) { d.Owner.discardResult(reason) }
+
+// IsLastAttemptWith reports what IsLastAttempt would report after LimitRetries(retries).
+func (d deliveryInternals) IsLastAttemptWith(retries int) bool {
+	return d.Owner.isLastAttemptWith(retries)
+}
+
+// IsShuttingDown reports whether the Consumer that runs the handler has begun its graceful shutdown. It is always false in
+// RunAssigned.
+func (d deliveryInternals) IsShuttingDown() bool { return d.Owner.isShuttingDown() }
+
+// FollowStepRetries makes IsLastAttempt use n instead of the limit of LimitRetries, whenever retries returns true.
+func (d deliveryInternals) FollowStepRetries(retries func() (n int, ok bool)) {
+	d.Owner.followStepRetries(retries)
+}
+
+// StallsAt returns when the handler will have made no progress for the group's rule --stalled-after, counted from since at
+// the earliest. The zero time means never.
+func (d deliveryInternals) StallsAt(since time.Time) time.Time { return d.Owner.stallsAt(since) }

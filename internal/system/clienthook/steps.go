@@ -1,0 +1,31 @@
+package clienthook
+
+import (
+	"time"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// StepChange is one operation on the steps of a job. protocol.StepOp says which fields it uses. Message is
+// client.Message.
+type StepChange[Message any] struct {
+	Op        protocol.StepOp
+	Name, Key string
+	Duration  time.Duration // rounded up to milliseconds
+	Value     []byte
+	Child     *Message // without a delay, a unique key or a queue
+	// InheritPriority gives Child the job's priority instead of the normal one, unless it has an order key or its topic has
+	// no priorities.
+	InheritPriority bool
+}
+
+// StepSupport holds what a pop has said about the steps of a job.
+type StepSupport struct {
+	// Admitted says that the broker admits steps for the job.
+	Admitted bool
+	// HasRecovery says that the broker can store failures of steps and waits for repeated signals.
+	HasRecovery bool
+	// NeedsRecovery says that the job has such steps, or was retried from a step, so code that does not know them must not
+	// run it.
+	NeedsRecovery bool
+}
