@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
@@ -249,4 +250,12 @@ func TestNewestActionIsFirst(t *testing.T) {
 			time.Sleep(2 * time.Minute)
 		}
 	})
+}
+
+func TestZeroTopicOptionsGiveTheDefaultQueues(t *testing.T) {
+	c := brokertest.Start(t)
+	must(t, c.CreateTopicWith(t.Context(), "orders", client.TopicOptions{}))
+	if topics, err := c.ListTopics(t.Context()); err != nil || len(topics) != 1 || topics[0].Queues != 8 {
+		t.Errorf("got the topics %+v and %v, want one with 8 queues", topics, err)
+	}
 }

@@ -80,9 +80,9 @@ func TestAdminCalls(t *testing.T) {
 			}
 			return err
 		})
-		for _, err := range []error{c.CreateTopicWith(ctx, "a b", TopicOptions{Queues: 1}), c.CreateTopicWith(ctx, "t", TopicOptions{Queues: 0}), c.UpdateTopicWith(ctx, "t", TopicOptions{Queues: 70_000}),
+		for _, err := range []error{c.CreateTopicWith(ctx, "a b", TopicOptions{Queues: 1}), c.CreateTopicWith(ctx, "t", TopicOptions{Queues: -1}), c.UpdateTopicWith(ctx, "t", TopicOptions{Queues: 70_000}),
 			c.UpdateTopicWith(ctx, "t", TopicOptions{Queues: -1}), c.UpdateTopicWith(ctx, "t", TopicOptions{}),
-			c.CreateTopicWith(ctx, "t", TopicOptions{UniqueKeyFor: time.Hour}), c.PurgeTopic(ctx, "a b"),
+			c.PurgeTopic(ctx, "a b"),
 			c.CreateTopicWith(ctx, "t", TopicOptions{Queues: 1, UniqueKeyFor: 31 * 24 * time.Hour}),
 			c.UpdateTopicWith(ctx, "t", TopicOptions{UniqueKeyFor: time.Microsecond}),
 			c.UpdateTopicWith(ctx, "t", TopicOptions{UniqueKeyFor: -time.Second}),

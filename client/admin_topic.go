@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"time"
@@ -12,10 +13,11 @@ import (
 type TopicOptions struct {
 	// Queues is the number of queues. It can grow but never shrink. Messages are delivered in order only within a
 	// queue, and messages with the same Message.Key or OrderKey share a queue. More queues let a group lease more
-	// messages at once (GroupOptions.MaxInFlight), but do not make a single consumer faster.
+	// messages at once (GroupOptions.MaxInFlight), but do not make a single consumer faster. Zero means 8, or no change in
+	// UpdateTopicWith.
 	Queues int
 	// UniqueKeyFor is how long the topic remembers a Message.UniqueKey, in whole milliseconds and at most 30 days. A
-	// change applies to messages that are sent afterwards.
+	// change applies to messages that are sent afterwards. A new topic gets 10 min, unless UniqueUntil changes that default.
 	UniqueKeyFor time.Duration
 	// MaxAge and MaxBytes limit the topic. The broker deletes messages that are older than MaxAge, and the oldest
 	// messages beyond MaxBytes of log, even if a group has not finished them. MaxAge is at least 1 s, in whole
@@ -32,9 +34,9 @@ type TopicOptions struct {
 	Priorities bool
 }
 
-// wire validates o, which must have at least fewest queues, and returns the fields for a request.
-func (o *TopicOptions) wire(op protocol.Opcode, fewest int) (queues uint16, uniqueKeyMs uint32, err error) {
-	if o.Queues < fewest || o.Queues > protocol.MaxQueuesPerTopic {
+// wire validates o, and returns the fields for a request.
+func (o *TopicOptions) wire(op protocol.Opcode) (queues uint16, uniqueKeyMs uint32, err error) {
+	if o.Queues < 0 || o.Queues > protocol.MaxQueuesPerTopic {
 		return 0, 0, invalidQueues(op, o.Queues)
 	}
 	if d := o.UniqueKeyFor; d < 0 || d%time.Millisecond != 0 || d.Milliseconds() > math.MaxUint32 {
@@ -74,7 +76,8 @@ func (o *TopicOptions) rules() (list []protocol.TopicRuleValue) {
 // CreateTopicWith creates a topic. The zero TopicOptions give the defaults. Use one queue if all messages must be delivered
 // in the order in which they were sent. If the name is taken, the error matches ErrExists.
 func (c *Client) CreateTopicWith(ctx context.Context, name string, o TopicOptions) error {
-	queues, uniqueKeyMs, err := o.wire(protocol.OpCreateTopic, 1)
+	o.Queues = cmp.Or(o.Queues, newTopicQueues)
+	queues, uniqueKeyMs, err := o.wire(protocol.OpCreateTopic)
 	if err != nil {
 		return err
 	}
@@ -87,7 +90,7 @@ func (c *Client) CreateTopicWith(ctx context.Context, name string, o TopicOption
 
 // UpdateTopicWith changes the settings of a topic. Zero fields are left unchanged, and at least one field must be set.
 func (c *Client) UpdateTopicWith(ctx context.Context, name string, o TopicOptions) error {
-	queues, uniqueKeyMs, err := o.wire(protocol.OpUpdateTopic, 0)
+	queues, uniqueKeyMs, err := o.wire(protocol.OpUpdateTopic)
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
@@ -48,7 +49,8 @@ type DeadLetter struct {
 	Message *StoredMessage // nil unless DeadQuery.Messages is set; its Err is set if the stored message is damaged
 }
 
-// DeadQuery selects the dead letters of a group that match all nonzero fields. The zero value selects all.
+// DeadQuery selects the dead letters of a group that match all nonzero fields. The zero value selects all, but
+// DropDead then needs DeadOptions.Everything.
 type DeadQuery struct {
 	Topic      string
 	Error      string // a substring of the error text, ignoring case
@@ -73,6 +75,13 @@ type DeadQuery struct {
 	// AnswerWithin limits the wait for each answer of the broker, including reconnects. If it passes, the call fails
 	// with context.DeadlineExceeded. With zero, only the context limits the wait.
 	AnswerWithin time.Duration
+}
+
+// selectsAll reports whether q has no condition.
+func (q DeadQuery) selectsAll() bool {
+	q.Words, q.Messages, q.AnswerWithin = strings.TrimSpace(q.Words), false, 0
+	q.DiedAfter, q.DiedBefore = q.DiedAfter.UTC(), q.DiedBefore.UTC()
+	return q.Filter == nil && q == DeadQuery{}
 }
 
 // JobFilter selects jobs by their content. Implement it with a pointer type if you compare queries.
@@ -142,6 +151,8 @@ func (c *Client) ShowDead(ctx context.Context, group string, id MessageID) (*Dea
 type DeadOptions struct {
 	// DryRun only counts the matching dead letters.
 	DryRun bool
+	// Everything lets DropDead and CancelRetrying take a query without a condition, which matches all jobs of the group.
+	Everything bool
 	// Rate is the maximum number of dead letters to retry or drop per second. Zero means no limit.
 	Rate int
 	// To is an existing topic. If it is set, RetryDead sends the contents of each dead letter to that topic as a new
@@ -180,12 +191,23 @@ func (c *Client) RetryDead(ctx context.Context, group string, q DeadQuery, o Dea
 }
 
 // DropDead deletes the dead letters that match q, so that the group does not get them again. Otherwise it works like
-// RetryDead.
+// RetryDead. A query without a condition is ErrInvalid, except with o.Everything or in a dry run.
 func (c *Client) DropDead(ctx context.Context, group string, q DeadQuery, o DeadOptions) (DeadResult, error) {
 	if o.To != "" {
 		return DeadResult{}, invalid(protocol.OpDropDead, "DropDead does not take a target topic")
 	}
+	if err := o.checkScope(protocol.OpDropDead, group, q); err != nil {
+		return DeadResult{}, err
+	}
 	return c.handleDead(ctx, protocol.OpDropDead, group, q, o)
+}
+
+// checkScope keeps a query that is empty by mistake, for example from a blank form, from deleting all jobs.
+func (o *DeadOptions) checkScope(op protocol.Opcode, group string, q DeadQuery) error {
+	if o.Everything || o.DryRun || !q.selectsAll() {
+		return nil
+	}
+	return invalid(op, "the query is empty, so it would delete all such jobs of the group %s; add a condition, or set the option Everything", group)
 }
 
 // bulkRun is one call that retries, drops or cancels the jobs that match a query.

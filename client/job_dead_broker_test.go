@@ -170,3 +170,20 @@ func TestRetryAndDropOfAnIDThatIsNoDeadLetter(t *testing.T) {
 		must(t, err)
 	})
 }
+
+func TestEmptyQueryDeletesJobsOnlyWithEverything(t *testing.T) {
+	withRejecter(t, func(t *testing.T, r *rejecter) {
+		r.kill(client.Message{})
+		for _, q := range []client.DeadQuery{{}, {Words: " "}, {Messages: true, AnswerWithin: time.Second}, {DiedAfter: time.Time{}.Local()}} {
+			if _, err := r.DropDead(t.Context(), "billing", q, client.DeadOptions{}); !errors.Is(err, client.ErrInvalid) {
+				t.Errorf("DropDead(%+v) returned %v, want ErrInvalid", q, err)
+			}
+		}
+		if _, err := r.CancelRetrying(t.Context(), "billing", client.RetryQuery{}, client.BulkOptions{}); !errors.Is(err, client.ErrInvalid) {
+			t.Errorf("CancelRetrying returned %v, want ErrInvalid", err)
+		}
+		if got, err := r.DropDead(t.Context(), "billing", client.DeadQuery{}, client.DeadOptions{Everything: true}); err != nil || got.Done != 1 {
+			t.Errorf("DropDead with Everything returned %+v and %v, want one dropped job", got, err)
+		}
+	})
+}

@@ -302,7 +302,7 @@ func TestDeadLettersThatAQueryMeans(t *testing.T) {
 			if listed == 0 {
 				t.Errorf("%s, %+v: no error", x.group, x.q)
 			}
-			_, err := c.DropDead(t.Context(), x.group, x.q, DeadOptions{})
+			_, err := c.DropDead(t.Context(), x.group, x.q, DeadOptions{Everything: true})
 			wantErr(t, err, x.want)
 		}
 	})
@@ -399,7 +399,7 @@ func TestRetryAndDropOfAllThatMatches(t *testing.T) {
 		r, err = c.RetryDead(t.Context(), "billing", kind, DeadOptions{})
 		ok(t, err)
 		wantDead(t, r, 0, 0, 0, 0)
-		r, err = c.DropDead(t.Context(), "billing", DeadQuery{}, DeadOptions{})
+		r, err = c.DropDead(t.Context(), "billing", DeadQuery{}, DeadOptions{Everything: true})
 		ok(t, err)
 		wantDead(t, r, 4000, 4000, 0, 0)
 		if len(d.dropped) != 4000 || len(d.letters) != 0 {

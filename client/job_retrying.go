@@ -100,9 +100,14 @@ func (c *Client) RetryNow(ctx context.Context, group string, q RetryQuery, o Bul
 	return c.changeOpen(ctx, protocol.RetryNow, c.retryingPages(group, q), o)
 }
 
-// CancelRetrying cancels the retrying jobs that match q, for this group only. Otherwise it works like RetryNow.
+// CancelRetrying cancels the retrying jobs that match q, for this group only. Otherwise it works like RetryNow. A query
+// without a condition is ErrInvalid, except with o.Everything or in a dry run.
 func (c *Client) CancelRetrying(ctx context.Context, group string, q RetryQuery, o BulkOptions) (BulkResult, error) {
-	return c.changeOpen(ctx, protocol.CancelRetrying, c.retryingPages(group, q), o)
+	pages := c.retryingPages(group, q)
+	if err := o.checkScope(protocol.OpChangeOpen, group, pages.q); err != nil {
+		return BulkResult{}, err
+	}
+	return c.changeOpen(ctx, protocol.CancelRetrying, pages, o)
 }
 
 func (c *Client) retryingPages(group string, q RetryQuery) *jobPages {

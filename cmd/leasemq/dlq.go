@@ -256,6 +256,7 @@ func (a *app) handleDead(ctx context.Context, c *client.Client, action jobAction
 		return err
 	}
 	o, begun := f.options, false
+	o.Everything = true // the command line has a condition or --everything
 	o.Found = func(found client.DeadResult) (err error) {
 		a.note("%s", action.of.matching(found.Matched, f.group))
 		if action.question != "" && !f.yes && isTerminal(a.stdin) && isTerminal(a.stderr) {

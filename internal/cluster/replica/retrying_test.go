@@ -67,7 +67,7 @@ func (r *retryLoad) operate(ctx context.Context, c *client.Client, tag string) {
 	time.Sleep(rnd.upTo(2 * time.Second))
 	switch rnd.intN(4) {
 	case 0:
-		_, _ = c.CancelRetrying(ctx, retryGroup, client.RetryQuery{}, client.BulkOptions{})
+		_, _ = c.CancelRetrying(ctx, retryGroup, client.RetryQuery{}, client.BulkOptions{Everything: true})
 	case 1:
 		result, err := c.CancelMessages(ctx, retryGroup, client.CancelQuery{Tag: tag}, client.BulkOptions{})
 		if err == nil && result.Matched != uint64(len(batch)) {

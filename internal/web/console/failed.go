@@ -316,8 +316,8 @@ func (call bulkCall) change(ctx context.Context, broker *client.Client, q url.Va
 	within, cancel := context.WithTimeout(ctx, actTime)
 	defer cancel()
 	began := time.Now().UTC()
-	result, err := call(within, broker, q, client.BulkOptions{})
-	if err != nil && within.Err() != nil && ctx.Err() == nil { // the rest is for the next request
+	result, err := call(within, broker, q, client.BulkOptions{Everything: true}) // the page has shown the count, and asked
+	if err != nil && within.Err() != nil && ctx.Err() == nil {                   // the rest is for the next request
 		if err = nil; result.Done+result.Gone == 0 {
 			err = fmt.Errorf(
 				"nothing was done: finding the matches takes longer than %v. Choose one error, or "+

@@ -124,7 +124,7 @@ func TestOnlyFrequentFailuresTurnTheOverviewRed(t *testing.T) {
 	process(w, "healthy", 20, 1)
 	process(w, "sick", 5, 5)
 	process(w, "recovered", 25, 5)
-	if _, err := w.Client.DropDead(t.Context(), "recovered", client.DeadQuery{}, client.DeadOptions{}); err != nil {
+	if _, err := w.Client.DropDead(t.Context(), "recovered", client.DeadQuery{}, client.DeadOptions{Everything: true}); err != nil {
 		t.Fatal(err)
 	}
 	sample()
