@@ -261,7 +261,7 @@ func TestWatermarkChangesWhileTheBrokerRuns(t *testing.T) {
 	for _, x := range []struct {
 		watermark int
 		want      protocol.Status
-	}{{90, protocol.OK}, {70, protocol.StoreFull}, {0, protocol.OK}} {
+	}{{90, protocol.OK}, {70, protocol.StoreFull}, {NoWatermark, protocol.OK}} {
 		r.e.Adjust(Adjustable{Watermark: x.watermark})
 		r.clean()
 		if a := c.call(protocol.OpSend, protocol.FlagCreate, send); a.Status != x.want {

@@ -43,8 +43,8 @@ type Options struct {
 	SnapshotBytes int64
 	// Retention says how long the log is kept.
 	Retention Retention
-	// Watermark is the disk usage, in percent, above which sends are refused, or [AutoWatermark]. 0 turns the check
-	// off.
+	// Watermark is the disk usage, in percent, above which sends are refused. The default is [AutoWatermark], and
+	// [NoWatermark] turns the check off.
 	Watermark int
 	// LockWait is how long Open waits for another broker to unlock the directory. A killed broker keeps the lock until
 	// the operating system has freed its memory.
@@ -99,6 +99,10 @@ type Options struct {
 // falls below a margin: a ninth of the broker's data, but at least 1 GiB, and at most a tenth of the disk.
 const AutoWatermark = node.AutoWatermark
 
+// NoWatermark is the value of [Options.Watermark] with which the engine does not look at the disk. A disk that is completely
+// full then stops acks too.
+const NoWatermark = -1
+
 func (o Options) forNode() node.Options {
 	return node.Options{
 		Dir:               o.Dir,
@@ -140,7 +144,7 @@ func (o Options) forNode() node.Options {
 type Adjustable struct {
 	Limits        Limits    // bounds on what the engine holds
 	Retention     Retention // how long the log is kept
-	Watermark     int       // a disk usage in percent, or AutoWatermark; 0 turns the check off
+	Watermark     int       // a disk usage in percent, AutoWatermark (the default) or NoWatermark
 	SnapshotBytes int64     // how much log is written between two snapshots; the default is 256 MiB
 }
 

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"os"
@@ -117,7 +118,9 @@ func newRig(t testing.TB, change func(*Options)) *rig {
 
 func (r *rig) open() {
 	r.t.Helper()
-	e, err := Open(r.o)
+	o := r.o
+	o.Watermark = cmp.Or(o.Watermark, NoWatermark) // the disk of the machine must not decide a test
+	e, err := Open(o)
 	if err != nil {
 		r.t.Fatal(err)
 	}

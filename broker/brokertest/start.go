@@ -24,7 +24,7 @@ func Start(t testing.TB) *client.Client {
 	log := slog.New(slog.NewTextHandler(output, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	engine, err := broker.Open(broker.Options{
 		Dir: t.TempDir(), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: testLogBytes, RingBytes: testLogBytes,
-		Clock: NewClock(), Logger: log,
+		Clock: NewClock(), Logger: log, Watermark: broker.NoWatermark,
 	})
 	if err != nil {
 		t.Fatalf("cannot start the broker: %v", err)

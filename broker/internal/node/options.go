@@ -32,7 +32,7 @@ func (nd *Node) setAdjustable(a Adjustable) {
 	}
 	a.Retention.Age = cmp.Or(a.Retention.Age, retention.DefaultAge)
 	nd.Policy.Store(&a.Retention)
-	nd.watermark.Store(int64(a.Watermark))
+	nd.watermark.Store(int64(cmp.Or(a.Watermark, AutoWatermark)))
 	nd.snapshotBytes.Store(a.SnapshotBytes)
 }
 
