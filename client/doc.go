@@ -9,7 +9,7 @@
 //   - A [Handler] is your function that does the work. [Client.Work] calls it for each message.
 //   - A [Delivery] is a message as the handler receives it.
 //
-// Most other types are the options and results of single calls. The section "Types by purpose" lists them all.
+// The next four sections lead through them. Most other types are the options and results of single calls.
 //
 // # Connect
 //
@@ -33,29 +33,6 @@
 //
 // A nil error means that the broker has stored the message. [Producer.SendBatch] and [Producer.SendAsync] are many
 // times faster than a loop over Send. A [Message] can also have a delay, and a unique key that prevents duplicates.
-//
-// # Pop, extend and ack
-//
-// A [Session] is a consumer's registration in a group. The client sends its heartbeats. If they stop, the broker ends
-// all leases of the session. Heartbeats do not extend a lease, which also ends after its invisible time. Without the
-// error checks, a session works like this:
-//
-//	s, err := c.Register(ctx, "audit", client.RegisterOptions{Create: true})
-//	defer s.Close(ctx)
-//	batch, err := s.Pop(ctx, client.PopOptions{Topic: "orders", Invisible: 10 * time.Second, Await: time.Second})
-//	for _, d := range batch.Deliveries {
-//		err = s.Extend(ctx, d, time.Minute) // the work needs more than 10 s
-//		_, err = s.Ack(ctx, d)              // the work is done
-//	}
-//
-// [Session.Extend] renews one lease, and [Session.ChangeInvisible] extends, shortens or ends many in one call.
-// [Session.Release], [Session.Fail] and [Session.Reject] end a lease without an ack. Once another consumer has the
-// message, these calls and [Session.Ack] fail with [ErrStale].
-//
-// By default, a group allows three renewals per attempt, and a fourth fails with [ErrRenewLimit] (RENEW_LIMIT). For
-// longer jobs, ask for more time in each renewal, set GroupOptions.MaxRenewals, or remove the limit:
-//
-//	leasemq group update audit --max-renewals -1
 //
 // # Work
 //
@@ -83,6 +60,11 @@
 // Work creates a missing group with the profile "jobs". A lease can then be renewed for 24 hours, and a message is also
 // dead after 25 failures, which take about 18 hours. A group without a profile or a limit retries forever.
 //
+// # Use a delivery
+//
+// A [Delivery] has the message's body, ID and properties, and the number of the attempt. A long job can report
+// [Delivery.Progress], and store a checkpoint for its next attempt with [Delivery.SaveCheckpoint].
+//
 // A message can be delivered twice, for example if a worker dies just before its ack. Its ID is the same in every
 // attempt, so store the ID with the result and check for it first. Delivery.Token is higher in each attempt, which lets
 // a database refuse the writes of a worker that has lost its lease.
@@ -90,10 +72,15 @@
 // The package task builds on handlers, and runs typed functions as jobs. The package clienttest tests a handler without a
 // broker, and broker/brokertest with one.
 //
-// # Results
+// # Wait for a job, or cancel it
 //
 // A handler can attach a result to its ack with [Delivery.SetResult], and stream output with [Delivery.Emit]. The sender
-// gets them from [Client.Wait] or [Client.Follow].
+// gets them from [Client.Wait] or [Client.Follow]. A [JobRef] names the job, by its id or by its unique key:
+//
+//	job := client.JobRef{ID: sent.ID}
+//	end, err := c.Wait(ctx, job)        // its ending and its result
+//	view, err := c.InspectJob(ctx, job) // its state now
+//	_, err = c.CancelJob(ctx, job)
 //
 // # Order
 //
@@ -101,9 +88,34 @@
 // messages with the same Message.OrderKey run one at a time, in order. [Consumer.RunAssigned] assigns each queue of the
 // topic to one consumer, which handles the queue in order.
 //
+// # Pop, extend and ack
+//
+// Use these calls only if [Client.Work] does not fit, because they leave renewals to you.
+//
+// A [Session] is a consumer's registration in a group. The client sends its heartbeats. If they stop, the broker ends
+// all leases of the session. Heartbeats do not extend a lease, which also ends after its invisible time. Without the
+// error checks, a session works like this:
+//
+//	s, err := c.Register(ctx, "audit", client.RegisterOptions{Create: true})
+//	defer s.Close(ctx)
+//	batch, err := s.Pop(ctx, client.PopOptions{Topic: "orders", Invisible: 10 * time.Second, Await: time.Second})
+//	for _, d := range batch.Deliveries {
+//		err = s.Extend(ctx, d, time.Minute) // the work needs more than 10 s
+//		_, err = s.Ack(ctx, d)              // the work is done
+//	}
+//
+// [Session.Extend] renews one lease, and [Session.ChangeInvisible] extends, shortens or ends many in one call.
+// [Session.Release], [Session.Fail] and [Session.Reject] end a lease without an ack. Once another consumer has the
+// message, these calls and [Session.Ack] fail with [ErrStale].
+//
+// By default, a group allows three renewals per attempt, and a fourth fails with [ErrRenewLimit] (RENEW_LIMIT). For
+// longer jobs, ask for more time in each renewal, set GroupOptions.MaxRenewals, or remove the limit:
+//
+//	leasemq group update audit --max-renewals -1
+//
 // # Find and change jobs
 //
-//   - One job: [Client.FindJob] returns its [MessageStatus], and [Client.ShowAttempts] its [AttemptHistory].
+//   - One message in all groups: [Client.FindJob] returns its [MessageStatus], and [Client.ShowAttempts] its [AttemptHistory].
 //   - Stored messages: [Client.Peek] reads them without a lease.
 //   - Delayed: [Client.ListDelayed] lists them. [Client.Reschedule] and [Producer.Recall] take a [DelayedID].
 //   - Leased: [Client.Leases] lists each [Lease], and [Client.ReleaseLease] ends one.

@@ -55,7 +55,7 @@ func (e *JobError) Error() string {
 	return text
 }
 
-// Ref identifies the job for client.Client.Follow, InspectJob and CancelJob.
+// Ref identifies the job for client.Client.Follow and InspectJob.
 func (j *Job[R]) Ref() client.JobRef {
 	ref := client.JobRef{Topic: j.topic, ID: j.ID, UniqueKey: j.uniqueKey, OutboxKey: j.outboxKey, Shard: j.Shard}
 	ref.OutboxOptional = j.outboxKey != "" // the caller's own key can look like that of an outbox
@@ -103,6 +103,43 @@ func (j *Job[R]) waitInto(ctx context.Context, result *R) error {
 		return fmt.Errorf("cannot decode the result of job %s: %w", cmp.Or(end.ID, j.ID), err)
 	}
 	return nil
+}
+
+// Cancel cancels the job in the task's group. A job that has not started never runs, and the context of a running function
+// is cancelled. A delayed job is cancelled for all groups.
+//
+// Errors: errors.ErrUnsupported if the job's Sender lacks the method CancelJob of a *client.Producer; those of
+// client.Client.CancelJob.
+func (j *Job[R]) Cancel(ctx context.Context) error {
+	c, ok := j.sender.(interface {
+		CancelJob(context.Context, client.JobRef) ([]client.CancelledJob, error)
+	})
+	if !ok {
+		return j.task.wrap(fmt.Errorf("%T has no method CancelJob: %w", j.sender, errors.ErrUnsupported))
+	}
+	_, err := c.CancelJob(ctx, j.refInGroup())
+	// A delayed job belongs to no group yet, so it can be cancelled even before the first worker has started.
+	if errors.Is(err, client.ErrInvalid) || errors.Is(err, client.ErrGroupNotFound) && j.isDelayed(ctx) {
+		_, err = c.CancelJob(ctx, j.Ref())
+	}
+	if err != nil {
+		return j.task.wrap(fmt.Errorf("cancel: %w", err))
+	}
+	return nil
+}
+
+type inspector interface {
+	InspectJob(context.Context, client.JobRef) (client.JobView, error)
+}
+
+// isDelayed reports whether the job is still delayed. If the user may not look at it, the answer is whether it was sent so.
+func (j *Job[R]) isDelayed(ctx context.Context) bool {
+	if c, ok := j.sender.(inspector); ok {
+		if job, err := c.InspectJob(ctx, j.Ref()); err == nil {
+			return job.State == "delayed"
+		}
+	}
+	return j.handle != 0
 }
 
 // Signaler is a Sender that can also send signals. A *client.Producer, a producer of otelleasemq and a tasktest.Queue are
@@ -177,9 +214,7 @@ const holdupWithin = 100 * time.Millisecond
 
 // withHoldup adds what keeps the job from starting to the error of a wait that has timed out.
 func (j *Job[R]) withHoldup(ctx context.Context, timedOut error) error {
-	c, ok := j.sender.(interface {
-		InspectJob(context.Context, client.JobRef) (client.JobView, error)
-	})
+	c, ok := j.sender.(inspector)
 	if !ok {
 		return timedOut
 	}

@@ -37,6 +37,19 @@ func (q *Queue) SignalWithKey(ctx context.Context, ref client.JobRef, name, key 
 	return duplicate, err
 }
 
+// CancelJob is like client.Client.CancelJob, but does not cancel the context of a running function, and returns no states.
+// Tests usually call it through task.Job.Cancel.
+func (q *Queue) CancelJob(ctx context.Context, ref client.JobRef) ([]client.CancelledJob, error) {
+	e, err := q.find(ref)
+	if err = cmp.Or(ctx.Err(), err); err != nil {
+		return nil, err
+	}
+	if !q.cancel(e) {
+		return nil, client.ErrJobEnded
+	}
+	return nil, nil
+}
+
 // StepsOfJob is like client.Client.StepsOfJob, but omits times, and failures that are not final. Tests usually call it
 // through task.Job.Steps.
 func (q *Queue) StepsOfJob(ctx context.Context, ref client.JobRef) (client.JobSteps, error) {
@@ -117,12 +130,16 @@ func (c children) End(id client.MessageID) (client.JobEnd, error) {
 	return client.JobEnd{}, nil
 }
 
-func (c children) Cancel(id client.MessageID) {
-	e := c.entry(id)
-	c.q.mu.Lock()
-	if e.State != done {
+func (c children) Cancel(id client.MessageID) { c.q.cancel(c.entry(id)) }
+
+// cancel cancels a job and its children. It returns false if the job is done.
+func (q *Queue) cancel(e *entry) bool {
+	q.mu.Lock()
+	isOpen := e.State != done
+	if isOpen {
 		e.State = cancelled
 	}
-	c.q.mu.Unlock()
+	q.mu.Unlock()
 	e.steps.CancelChildren()
+	return isOpen
 }

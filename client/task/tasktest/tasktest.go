@@ -74,7 +74,7 @@ type Job struct {
 	Task string // the task's name
 	Body []byte // the arguments as JSON
 	// State is "delayed", "ready", "leased", "suspended", "retrying", "done", "cancelled" or "dead". A postponed job is
-	// retrying. A job is cancelled only by its parent, or by a send that replaces it.
+	// retrying. A job is cancelled by task.Job.Cancel, by its parent, or by a send that replaces it.
 	State    string
 	Attempts []clienttest.Report // oldest first
 }
