@@ -75,19 +75,24 @@ func TestDelayedJobHoldsItsKeyUntilItIsDue(t *testing.T) {
 
 func TestKeysThatOutlastTheirTimeCountForTheLimit(t *testing.T) {
 	const share = 4
-	u := newTimedRig(t, protocol.UniqueUntilEnded, 0, func(o *Options) { o.Limits.UniqueKeys = 2 * share })
+	u := newTimedRig(t, protocol.UniqueUntilWindow, 1000, func(o *Options) { o.Limits.UniqueKeys = 2 * share })
 	u.bind("g")
-	sendNew := func(n int) protocol.Status { return u.c.send("jobs", keyed(fmt.Sprint(n), ""))[0].Status }
+	sendNew := func(n int) protocol.Status {
+		m := after(time.Minute, "")
+		m.UniqueKey = fmt.Sprint(n)
+		return u.c.send("jobs", m)[0].Status
+	}
 	stored := 0
 	for n := range 5 * share {
 		if sendNew(n) == protocol.OK {
 			stored++
 		}
-		u.advance(25 * time.Hour)
+		u.advance(2 * time.Second)
 	}
 	if stored < share || stored > 2*share {
-		t.Fatalf("%d open jobs have got keys, with room for %d", stored, share)
+		t.Fatalf("%d delayed jobs have got keys, with room for %d", stored, share)
 	}
+	u.advance(time.Minute)
 	u.c.drainAll(u.c.register("g", "worker").Session, "jobs")
 	u.advance(time.Second)
 	if status := sendNew(-1); status != protocol.OK {
