@@ -222,7 +222,7 @@ func (d *Delivery) noLongerHeld() {
 // group's limit on failures. A message can also end after an attempt that is not its last, for example if it is rejected
 // or its lease expires too often.
 //
-// The group's limit comes from Client.GroupRules, and is cached for a minute, or for a second if the message has failed
+// The group's limit comes from the broker, and is cached for a minute, or for a second if the message has failed
 // before. A call can therefore wait for the broker, for at most a second. If the user lacks the right to look at the
 // group, only LimitRetries counts. The same holds in RunAssigned.
 //

@@ -7,7 +7,7 @@ go 1.26.0
 replace github.com/leasemq/leasemq => ../..
 
 require (
-	github.com/leasemq/leasemq v0.0.0-20261229221815-370658c95f93
+	github.com/leasemq/leasemq v0.0.0-20270105090908-a29c8e3ae99c
 	go.opentelemetry.io/otel v1.48.0
 	go.opentelemetry.io/otel/metric v1.48.0
 	go.opentelemetry.io/otel/sdk v1.48.0

@@ -88,7 +88,7 @@ func (s *Store) isFull() bool {
 	return s.steps >= protocol.MaxJobSteps || s.size >= protocol.MaxJobStepBytes
 }
 
-// List implements client.Delivery.ListSteps.
+// List returns the steps as the broker lists them for the holder of a job.
 func (s *Store) List(name string) (list client.JobSteps) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

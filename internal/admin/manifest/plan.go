@@ -258,7 +258,7 @@ func (p *planner) planGroup(ctx context.Context, g group) error {
 	return nil
 }
 
-// rulesOfNewGroup returns what Client.GroupRules reports for a group that was created with the given rules.
+// rulesOfNewGroup returns what the broker reports for a group that was created with the given rules.
 func rulesOfNewGroup(asked protocol.GroupRules) protocol.GroupRules {
 	rules := asked.WithDefaults()
 	for _, x := range groupRules() {
