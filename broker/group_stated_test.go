@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"math"
 	"strings"
 	"testing"
 
@@ -19,7 +18,7 @@ func (r *rig) writeStatedRules(group string) {
 	c.stateRules(group, protocol.GroupRules{Ordered: true, MaxRate: 30, RatePerMs: 60_000})
 }
 
-func TestAGroupGetsOnlyTheStatedRulesThatAreStricterOrSpareJobs(t *testing.T) {
+func TestAGroupGetsOnlyTheStatedRulesThatAreStricter(t *testing.T) {
 	t.Parallel()
 	type rules = protocol.GroupRules
 	const hour = 3_600_000
@@ -34,23 +33,12 @@ func TestAGroupGetsOnlyTheStatedRulesThatAreStricterOrSpareJobs(t *testing.T) {
 		"no limits": {
 			rules{MaxPerKey: 3, MaxRate: 5}, rules{MaxPerKey: protocol.UnlimitedPerKey, MaxRate: protocol.UnlimitedRate}, rules{MaxPerKey: 3, MaxRate: 5},
 		},
-		"a slower rate":       {rules{MaxRate: 1}, rules{MaxRate: 30, RatePerMs: 60_000}, rules{MaxRate: 30, RatePerMs: 60_000}},
-		"a faster rate":       {rules{MaxRate: 30, RatePerMs: 60_000}, rules{MaxRate: 1}, rules{MaxRate: 30, RatePerMs: 60_000}},
-		"a longer attempt":    {rules{MaxTotalMs: hour}, rules{MaxTotalMs: 2 * hour}, rules{MaxTotalMs: 2 * hour}},
-		"a shorter attempt":   {rules{MaxTotalMs: 2 * hour}, rules{MaxTotalMs: hour}, rules{MaxTotalMs: 2 * hour}},
-		"rules that end jobs": {rules{}, rules{MaxTotalMs: hour, MaxFailures: 1, MaxRenewals: 1, HoldMs: hour, DeadForMs: hour}, rules{}},
-		"higher limits on jobs": {
-			rules{MaxFailures: 3, MaxExpiries: 3, MaxSessionLosses: 3, HoldMs: hour, DeadForMs: hour},
-			rules{MaxRenewals: 4, MaxFailures: 5, MaxExpiries: 6, MaxSessionLosses: 7, HoldMs: 8 * hour, DeadForMs: 9 * hour},
-			rules{MaxRenewals: 4, MaxFailures: 5, MaxExpiries: 6, MaxSessionLosses: 7, HoldMs: 8 * hour, DeadForMs: 9 * hour},
-		},
-		"no limits on jobs": {
-			rules{MaxTotalMs: hour, MaxFailures: 3, HoldMs: hour},
-			rules{MaxTotalMs: protocol.UnlimitedTotal, MaxFailures: math.MaxUint8, HoldMs: protocol.HoldForever},
-			rules{MaxFailures: math.MaxUint8, HoldMs: protocol.HoldForever},
-		},
-		"limits above defaults that are not enforced": {rules{}, rules{MaxFailures: 50, MaxExpiries: 50, MaxSessionLosses: 50}, rules{}},
-		"order in assigned queues":                    {rules{Assigned: true}, rules{Ordered: true}, rules{Assigned: true}},
+		"a slower rate":            {rules{MaxRate: 1}, rules{MaxRate: 30, RatePerMs: 60_000}, rules{MaxRate: 30, RatePerMs: 60_000}},
+		"a faster rate":            {rules{MaxRate: 30, RatePerMs: 60_000}, rules{MaxRate: 1}, rules{MaxRate: 30, RatePerMs: 60_000}},
+		"a longer attempt":         {rules{MaxTotalMs: hour}, rules{MaxTotalMs: 2 * hour}, rules{MaxTotalMs: 2 * hour}},
+		"a shorter attempt":        {rules{MaxTotalMs: 2 * hour}, rules{MaxTotalMs: hour}, rules{MaxTotalMs: 2 * hour}},
+		"rules that end jobs":      {rules{}, rules{MaxTotalMs: hour, MaxFailures: 1, MaxRenewals: 1, HoldMs: hour, DeadForMs: hour}, rules{}},
+		"order in assigned queues": {rules{Assigned: true}, rules{Ordered: true}, rules{Assigned: true}},
 	} {
 		r := newRig(t, nil)
 		c := r.dialWithFeatures()

@@ -229,24 +229,3 @@ func TestAGroupHasRoomForTheTimeoutOfATask(t *testing.T) {
 		}
 	})
 }
-
-func TestADeployThatAddsRetriesGetsThem(t *testing.T) {
-	withBroker(t, func(t *testing.T, b *testBroker) {
-		deploy := func(retries int, want uint8) {
-			t.Helper()
-			var mux task.Mux
-			task.Handle(&mux, task.New[task.None]("sync", task.Retries(retries)), doNothing)
-			b.deploy(&mux)()
-			rules, err := clienthook.Of(b.client).GroupRules(t.Context(), "tasks")
-			if check(t, err); rules.MaxFailures != want {
-				t.Errorf("with %d retries, the group allows %d failures, want %d", retries, rules.MaxFailures, want)
-			}
-		}
-		deploy(24, 25)
-		deploy(25, 26)
-		deploy(50, 51)
-		deploy(3, 51)
-		check(t, b.client.UpdateGroupWith(t.Context(), "tasks", client.GroupOptions{MaxFailures: 10}))
-		deploy(50, 10)
-	})
-}

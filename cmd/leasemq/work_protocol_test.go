@@ -3,7 +3,6 @@ package main
 import (
 	"errors"
 	"fmt"
-	"math"
 	"os"
 	"strings"
 	"testing"
@@ -281,20 +280,6 @@ func TestWorkStatedRules(t *testing.T) {
 	}
 	if log := p.stderr(); strings.Count(log, "keeps its rule") != 1 || !strings.Contains(log, "rule=max-failures value=7 stated=3") {
 		t.Error("the log must have exactly one warning, about max-failures")
-	}
-}
-
-func TestWorkRaisesTheStatedLimitsOfAnExistingGroup(t *testing.T) {
-	t.Parallel()
-	w := newWorkTest(t, "--profile", "jobs", "--hold", "168h")
-	p := w.drain(`ready ',"subscriptions":[{"group":"g","rules":{"max_failures":50,"max_total":"48h","hold":"forever"}}]'; next`,
-		"--persistent")
-	rules, err := clienthook.Of(w.client).GroupRules(within(t), "g")
-	if err != nil || rules.MaxFailures != 50 || rules.MaxTotalMs != 48*3_600_000 || rules.HoldMs != math.MaxUint64 {
-		t.Errorf("the group has %s: %v", rules.Flags(), err)
-	}
-	if strings.Contains(p.stderr(), "keeps its rule") {
-		t.Errorf("the worker warns of a rule:\n%s", p.stderr())
 	}
 }
 

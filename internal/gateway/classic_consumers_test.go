@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/gateway/bridge"
 	"github.com/leasemq/leasemq/internal/gateway/remoting"
 )
 
@@ -400,29 +399,6 @@ func TestRetriesAndDeadLettersNameTheirOrigin(t *testing.T) {
 		reader := g.classicClient().with(func(s *classicSettings) { s.group, s.topic = "repair", "%DLQ%billing" })
 		wantOrigin(reader.openQueue(0).wantJob("first", 5*time.Second), testTopic, "ID1")
 	})
-}
-
-func TestConsumerGetsItsRetriesUnlessAnOperatorHasSetFewer(t *testing.T) {
-	for limit, wantAttempts := range map[int]int{bridge.NewGroup.MaxFailures: 21, 5: 5} {
-		t.Run(strconv.Itoa(limit), func(t *testing.T) {
-			inWorld(t, func(w *world, g *testGateway) {
-				const oneSecond, maxRetries = 1, 20
-				w.createGroup(func(o *client.GroupOptions) { o.MaxFailures = limit })
-				q, job := g.runningJob()
-				for attempt := 1; attempt <= wantAttempts; attempt++ {
-					w.wantSuccess(q.c.sendBack(job, oneSecond, maxRetries))
-					q.finish(job)
-					if attempt < wantAttempts {
-						job = q.wantJob("first", 3*time.Second)
-					}
-				}
-				q.wantNothing(5 * time.Second)
-				if n := w.deadLetters(); n != 1 {
-					w.Errorf("with a limit of %d, there are %d dead letters after %d attempts, want 1", limit, n, wantAttempts)
-				}
-			})
-		})
-	}
 }
 
 func TestRetryWithADelayAboveTheLongestLeaseStillCountsAsAFailure(t *testing.T) {

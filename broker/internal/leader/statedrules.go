@@ -25,13 +25,12 @@ type statable struct {
 }
 
 var statables = []statable{
-	higherLimit("max-total"),
-	higherLimit("max-renewals"),
-	higherLimit("max-failures"),
-	higherLimit("max-expiries"),
-	higherLimit("max-session-losses"),
-	higherLimit("hold"),
-	higherLimit("dead-for"),
+	// A task's timeout only ever raises this limit.
+	newStatable("max-total", func(update, stated, current *protocol.GroupRules) {
+		if current.MaxTotalMs != 0 && stated.MaxTotalMs > current.MaxTotalMs {
+			update.MaxTotalMs = stated.MaxTotalMs
+		}
+	}),
 	newStatable("ordered", func(update, _, current *protocol.GroupRules) {
 		if !current.Ordered { // order is stricter than fairness, and excludes it
 			update.Ordered, update.Unfair = true, current.Fair
@@ -81,22 +80,10 @@ func lowerLimit(flag string) statable {
 	})
 }
 
-// higherLimit returns a rule that ends or deletes jobs. It is applied only if the group has a lower limit.
-func higherLimit(flag string) statable {
-	rule := ruleWithFlag(flag)
-	return newStatable(flag, func(update, stated, current *protocol.GroupRules) {
-		if has := rule.Get(current); has != 0 && rule.Get(stated) > has {
-			rule.Set(update, rule.Get(stated))
-		}
-	})
-}
-
 // newlyStated returns the stated values that a group has not seen before, and the update that they cause.
 func newlyStated(stated, current protocol.GroupRules, seen []codec.Rule) (values []codec.Rule, update protocol.GroupRules) {
 	stated.RatePerMs = cmp.Or(stated.RatePerMs, uint32(ruleWithFlag("rate-per").Default))
-	total := stated.MaxTotalMs
 	stated = stated.Merge(protocol.GroupRules{}) // drops the values that remove a limit
-	stated.MaxTotalMs = total                    // but a worker may lift this one
 	for _, x := range statables {
 		value := codec.Rule{Number: x.number, InForce: true, Value: x.value(&stated)}
 		if value.Value != 0 && !slices.Contains(seen, value) {
@@ -120,10 +107,7 @@ func (ad *admin) stateRules(o *request.Request, r *protocol.GroupRequest) {
 		return
 	}
 	seen := ad.State.Sessions.Stated(g.ID)
-	current := g.Rules.GroupRules
-	limits := g.Rules.Limits // 0 where the group stores a default that it does not enforce
-	current.MaxFailures, current.MaxExpiries, current.MaxSessionLosses = limits.Failures, limits.Expiries, limits.SessionLosses
-	values, update := newlyStated(r.Rules, current, seen)
+	values, update := newlyStated(r.Rules, g.Rules.GroupRules, seen)
 	if len(values) == 0 || o.Refused(ad.Tx.Admit(node.NewState(node.SmallRecordBytes))) {
 		return
 	}

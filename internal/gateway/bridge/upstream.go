@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -44,7 +43,6 @@ type Upstream struct {
 	widerTags     sync.Map // of *widerTags, by subscription
 	unordered     sync.Map // the groups for which WarnAboutOrder has written its line
 	unprioritized sync.Map // the topics for which WarnAboutPriorities has written its line
-	statedRetries sync.Map // of retryLimit: what AllowRetries has asked for
 	checkable     sync.Map // the topics whose open transactions the user may list
 	watched       sync.Map // the topics in which the gateway has seen transactions
 }
@@ -168,32 +166,6 @@ func (u *Upstream) LastRules(group string) *client.GroupRules {
 		return &cached.(*cachedRules).rules
 	}
 	return nil
-}
-
-type retryLimit struct {
-	group       string
-	maxFailures uint8
-}
-
-// AllowRetries has the broker raise a group's limit on failures to the retries that a consumer asks for. It does not wait.
-// A limit below that of NewGroup is an operator's, and stays. So does a later change, because a stated value applies once.
-func (u *Upstream) AllowRetries(group string, retries int64) {
-	c, rules := u.conn.Load(), u.LastRules(group)
-	wanted := retryLimit{group, uint8(min(retries+1, math.MaxUint8-1))}
-	if c == nil || rules == nil || int(rules.MaxFailures) < NewGroup.MaxFailures || rules.MaxFailures >= wanted.maxFailures {
-		return
-	}
-	if _, asked := u.statedRetries.LoadOrStore(wanted, true); asked {
-		return
-	}
-	go func() {
-		ctx, cancel := context.WithTimeout(context.Background(), rulesTTL)
-		defer cancel()
-		request := protocol.GroupRequest{Name: group, Rules: client.GroupRules{MaxFailures: wanted.maxFailures}}
-		if err := clienthook.Of(c.Client).Call(ctx, protocol.OpStateRules, nil, &request, nil); err != nil && !errors.Is(err, client.ErrNotAllowed) {
-			u.statedRetries.Delete(wanted) // the next failure of a job asks again
-		}
-	}()
 }
 
 func (u *Upstream) warnAboutRules(group string, r *client.GroupRules) {

@@ -29,16 +29,15 @@ type Group struct {
 // timeoutMargin is the time beyond a task's timeout that an attempt may need, to wait for a handler and to stop.
 const timeoutMargin = time.Minute
 
-// Apply creates the group if it is missing, and otherwise has the broker apply the stated rules that it may. It
+// Apply creates the group if it is missing, and otherwise has the broker apply the stated rules that are stricter. It
 // returns the rules that the group then has. It waits for a broker that is down until ctx ends. Any error other than that
 // of ctx is a final refusal.
 func (g Group) Apply(ctx context.Context, c *client.Client, log *slog.Logger) (current client.GroupRules, err error) {
-	// A task states a limit only where the profile's is too low. A group with less than its profile has it from an operator.
-	stated := g.Stated
-	if limit := g.All.MaxFailures; g.Stated.MaxFailures == 0 && limit != 0 && g.Retries >= int(limit) {
+	if g.Stated.MaxFailures == 0 {
 		AllowRetries(&g.All, g.Retries)
-		stated.MaxFailures = g.All.MaxFailures
 	}
+	stated := g.Stated
+	stated.MaxTotalMs = 0 // only a timeout changes this limit of an existing group
 	if limit := g.All.MaxTotalMs; g.Stated.MaxTotalMs == 0 && limit != 0 && uint64(g.Timeout.Milliseconds()) > limit {
 		stated.MaxTotalMs = uint64((g.Timeout + timeoutMargin).Milliseconds())
 		g.All.MaxTotalMs, g.All.MaxRenewals = stated.MaxTotalMs, cmp.Or(g.Stated.MaxRenewals, protocol.UnlimitedRenewals)

@@ -349,8 +349,7 @@ class App(Sender, _TaskDecorators):
         the function can use leasemq.step.
 
         ``rules`` are the flags of ``leasemq group create``, as in ``ordered=True`` or ``max_failures=3``. A new group
-        gets all of them. An existing group gets an order, a rate or a limit per key that is stricter than its own, and
-        a limit that gives its jobs more time or attempts.
+        gets all of them. An existing group gets an order, a rate or a limit per key that is stricter than its own.
         """
         return self._subscribe(topic, group, concurrency, rules, None, result, check_switch("steps", steps))
 
