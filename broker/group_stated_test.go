@@ -97,3 +97,15 @@ func TestOnlyAStatedRuleThatChangesTheGroupNeedsTheRightToManageIt(t *testing.T)
 		t.Error("the operator's change is undone")
 	}
 }
+
+func TestAWorkerCanRelaxOnlyALimitThatAWorkerHasSet(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, nil)
+	c := r.dialWithFeatures()
+	c.createGroup("g", protocol.GroupRules{MaxPerKey: 3})
+	c.stateRules("g", protocol.GroupRules{MaxRate: 1, RatePerMs: 3_600_000, MaxPerKey: 3})
+	c.stateRules("g", protocol.GroupRules{MaxRate: 100, MaxPerKey: 9})
+	if got := r.groupRules("g"); got.MaxRate != 100 || got.RatePerMs != 1000 || got.MaxPerKey != 3 {
+		t.Errorf("the group has %s", got.Flags())
+	}
+}

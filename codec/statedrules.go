@@ -10,6 +10,7 @@ const TypeStatedRules Type = 130
 const RowStatedRules RowKind = 130
 
 // StatedRules lists the values of rules that the workers of a group have stated, oldest first. A rule may have several.
+// Rule.InForce says that the value has changed the group.
 type StatedRules struct {
 	Group uint32
 	Rules []Rule

@@ -219,12 +219,12 @@ func TestAGroupHasRoomForTheTimeoutOfATask(t *testing.T) {
 				t.Errorf("with a timeout of %v, the group allows %d ms, want %v", timeout, rules.MaxTotalMs, want)
 			}
 		}
-		deploy(48*time.Hour, 48*time.Hour+time.Minute)
-		deploy(72*time.Hour, 72*time.Hour+time.Minute)
-		deploy(time.Hour, 72*time.Hour+time.Minute)
+		deploy(48*time.Hour, 48*time.Hour)
+		deploy(72*time.Hour, 72*time.Hour)
+		deploy(time.Hour, 72*time.Hour)
 		check(t, b.client.UpdateGroupWith(t.Context(), "tasks", client.GroupOptions{MaxTotal: 6 * time.Hour}))
 		deploy(72*time.Hour, 6*time.Hour)
-		if log := b.log.String(); strings.Count(log, "leasemq group update tasks --max-total 72h1m") != 1 {
+		if log := b.log.String(); strings.Count(log, "leasemq group update tasks --max-total 72h") != 1 {
 			t.Errorf("the worker does not report the operator's limit once:\n%s", log)
 		}
 	})

@@ -2,8 +2,11 @@ package task_test
 
 import (
 	"context"
-	"slices"
+	"log/slog"
+	"net"
+	"os"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -18,11 +21,11 @@ func withoutSchedule(topic string) *task.Mux {
 	return &mux
 }
 
-// startDeclaring runs a consumer of the topic a that declares the task "cleanup", and puts no schedule.
-func (b *testBroker) startDeclaring(program string, scheduled bool) (stop func()) {
+// startDeclaring runs a consumer of the topic a that declares the task "cleanup" without a schedule.
+func (b *testBroker) startDeclaring(program string) (stop func()) {
 	ctx, cancel := context.WithCancel(b.t.Context())
 	ended := make(chan error)
-	o := client.ConsumerOptions{Program: program, Tasks: []client.DeclaredTask{{Name: "cleanup", Scheduled: scheduled}}}
+	o := client.ConsumerOptions{Program: program, Tasks: []client.DeclaredTask{{Name: "cleanup"}}}
 	go func() {
 		ended <- b.client.Consumer("a", "a", o).Run(ctx, func(context.Context, *client.Delivery) error { return nil })
 	}()
@@ -66,8 +69,8 @@ func TestAScheduleStaysWithoutProofThatItsProgramHasRemovedIt(t *testing.T) {
 	for name, run := range map[string]func(*testing.T, *testBroker){
 		"no worker":                    func(*testing.T, *testBroker) {},
 		"the task on another topic":    func(_ *testing.T, b *testBroker) { b.deploy(withoutSchedule("b")) },
-		"another program on the topic": func(t *testing.T, b *testBroker) { t.Cleanup(b.startDeclaring("another", false)) },
-		"a worker of 0.10":             func(t *testing.T, b *testBroker) { t.Cleanup(b.startDeclaring("", false)) },
+		"another program on the topic": func(t *testing.T, b *testBroker) { t.Cleanup(b.startDeclaring("another")) },
+		"a worker of 0.10":             func(t *testing.T, b *testBroker) { t.Cleanup(b.startDeclaring("")) },
 		"a worker that has yet to declare its tasks, as after a restart": func(t *testing.T, b *testBroker) {
 			_, err := b.client.Register(t.Context(), "a", client.RegisterOptions{})
 			check(t, err)
@@ -96,16 +99,57 @@ func TestAScheduleStaysWithoutProofThatItsProgramHasRemovedIt(t *testing.T) {
 	}
 }
 
-func TestAWorkerThatWasOnlyAwayGetsItsScheduleBack(t *testing.T) {
+func everyMux(interval time.Duration) *task.Mux {
+	var mux task.Mux
+	task.Handle(&mux, task.New[task.None]("cleanup", task.Topic("a"), task.Every(interval)), doNothing)
+	return &mux
+}
+
+func TestARemovedScheduleThatTicksEverySecondIsDeleted(t *testing.T) {
 	withBroker(t, func(t *testing.T, b *testBroker) {
-		b.deploy(cleanupMux("a", nil))()
-		before := b.schedules()[0].Schedule
+		b.deploy(everyMux(time.Second))()
 		b.deploy(withoutSchedule("a"))
 		b.wantSchedulesLater()
-		defer b.startDeclaring("", true)()
-		b.wantSchedulesLater("cleanup on a")
-		if got := b.schedules()[0].Schedule; got.Cron != before.Cron || !slices.Equal(got.Message.Properties, before.Message.Properties) {
-			t.Errorf("the schedule is %+v, want %+v", got, before)
+	})
+}
+
+func TestATickIsNotLostWhileTheOnlyWorkerWithTheScheduleRestarts(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		b.deploy(withoutSchedule("a"))
+		b.deploy(everyMux(10 * time.Minute))()
+		time.Sleep(10 * time.Minute)
+		b.wantSchedules()
+		b.deploy(everyMux(10 * time.Minute))
+		if sent := b.schedules()[0].Sent; sent != 1 {
+			t.Errorf("the schedule has sent %d ticks", sent)
 		}
+	})
+}
+
+func TestAWorkerThatWasCutOffPutsItsScheduleAgain(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		var isCut atomic.Bool
+		var conn atomic.Pointer[net.Conn]
+		dial := func(ctx context.Context, addr string) (net.Conn, error) {
+			if isCut.Load() {
+				return nil, os.ErrDeadlineExceeded
+			}
+			c, err := b.server.Dial(ctx, addr)
+			conn.Store(&c)
+			return c, err
+		}
+		far := &testBroker{t: t}
+		var err error
+		far.client, err = client.Dial(t.Context(), "broker", client.Options{Dialer: dial, Logger: slog.New(slog.DiscardHandler)})
+		check(t, err)
+		t.Cleanup(func() { far.client.Close() })
+		far.deploy(cleanupMux("a", nil))
+		b.deploy(withoutSchedule("a"))
+
+		isCut.Store(true)
+		(*conn.Load()).Close()
+		b.wantSchedulesLater()
+		isCut.Store(false)
+		b.wantSchedulesLater("cleanup on a")
 	})
 }

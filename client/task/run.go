@@ -51,6 +51,10 @@ func (mux *Mux) Work(ctx context.Context, c *client.Client, opts ...client.WorkO
 	if err := mux.declare(ctx, c, &o, retries); err != nil || ctx.Err() != nil {
 		return err
 	}
+	placed, err := declare.Schedules(ctx, c, o.Logger, mux.schedules(retries))
+	if err != nil || ctx.Err() != nil {
+		return err
+	}
 
 	h, topics := logShutdown(ctx, &o, mux.handler(o.Logger)), slices.Sorted(maps.Keys(retries))
 	errs := make([]error, len(topics))
@@ -58,8 +62,10 @@ func (mux *Mux) Work(ctx context.Context, c *client.Client, opts ...client.WorkO
 	for i, topic := range topics {
 		o := o
 		o.Tasks, o.Program = mux.tasksOf(topic), declare.ProgramMark(programName())
+		consumer := c.Consumer(topic, topic, o)
+		go placed.Keep(ctx, c, o.Logger, topic, consumer)
 		consumers.Go(func() {
-			if err := c.Consumer(topic, topic, o).Run(ctx, h); err != nil {
+			if err := consumer.Run(ctx, h); err != nil {
 				errs[i] = fmt.Errorf("tasks of topic %s: %w", topic, err)
 				stop()
 			}
@@ -106,7 +112,7 @@ func (mux *Mux) groupOf(topic string, profile *protocol.Profile, o *client.Consu
 	return g
 }
 
-// declare checks the filters, creates the missing groups, and puts the schedules. It returns nil if ctx ends.
+// declare checks the filters, and sets up the topics and groups. It returns nil if ctx ends.
 func (mux *Mux) declare(ctx context.Context, c *client.Client, o *client.ConsumerOptions, retries map[string]int) error {
 	profile, err := protocol.ProfileNamed(o.Profile)
 	if err != nil {
@@ -126,7 +132,11 @@ func (mux *Mux) declare(ctx context.Context, c *client.Client, o *client.Consume
 			g.WarnAboutLimits(o.Logger, current)
 		}
 	}
-	var schedules []declare.Schedule
+	return nil
+}
+
+// schedules returns the schedules of the tasks. The keys of retries are the topics of all tasks.
+func (mux *Mux) schedules(retries map[string]int) (schedules []declare.Schedule) {
 	for _, r := range mux.routes {
 		if r.schedule != nil {
 			schedules = append(schedules, declare.Schedule{
@@ -135,7 +145,7 @@ func (mux *Mux) declare(ctx context.Context, c *client.Client, o *client.Consume
 			})
 		}
 	}
-	return declare.Schedules(ctx, c, o.Logger, schedules)
+	return schedules
 }
 
 func (mux *Mux) prepareTopic(ctx context.Context, c *client.Client, o *client.ConsumerOptions, topic string) error {

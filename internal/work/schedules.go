@@ -29,6 +29,17 @@ type statedSchedule struct {
 	ProgramTopics []string `json:"program_topics"`
 }
 
+// keepSchedules runs declare.Placed.Keep for the schedules that the process of a subscription declares.
+func (r *runner) keepSchedules(ctx context.Context, s *subscription, consumer *client.Consumer) {
+	var placed declare.Placed
+	for _, value := range r.placed.Range {
+		if x := value.(client.Schedule); slices.Contains(s.declared, client.DeclaredTask{Name: x.Message.Tag, Scheduled: true}) {
+			placed = append(placed, x)
+		}
+	}
+	placed.Keep(ctx, r.client, r.Logger, s.Topic, consumer)
+}
+
 // putSchedules puts the schedules of a ready line, each only once per run. Otherwise every replaced process of an old
 // deployment would undo the changes of a newer one. An error means that a restart of the process would not help.
 func (r *runner) putSchedules(ctx context.Context, ready *readiness) error {
@@ -57,8 +68,12 @@ func (r *runner) putSchedules(ctx context.Context, ready *readiness) error {
 			StatesSkipIfOpen: x.SkipIfOpen != nil, Program: x.Program, ProgramTopics: x.ProgramTopics,
 		})
 	}
-	if err := declare.Schedules(ctx, r.client, r.Logger, stated); err != nil || ctx.Err() != nil {
+	placed, err := declare.Schedules(ctx, r.client, r.Logger, stated)
+	if err != nil || ctx.Err() != nil {
 		return err
+	}
+	for _, s := range placed {
+		r.placed.Store(s.Name, s)
 	}
 	for _, key := range keys {
 		r.declared.Store(key, true)

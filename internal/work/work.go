@@ -105,6 +105,7 @@ type runner struct {
 	ruleWarnings  sync.Map // the group rules that the log has warned about
 	profiles      sync.Map // by group, the name of the profile that a process has stated
 	declared      sync.Map // the schedules and subscriptions that this run has declared, as text
+	placed        sync.Map // by name, the client.Schedule of each task that this run has put
 	socketWarning sync.Once
 
 	postponementMinute atomic.Int64 // of the latest warning about a job with steps
@@ -200,6 +201,9 @@ func (r *runner) consume(ctx context.Context, s subscription, drain <-chan struc
 	// A cancelled handler returns after SIGKILL at the latest. The rest is a margin for the kernel.
 	o.StopWithin = 2*r.KillAfter + 10*time.Second
 	consumer := r.client.Consumer(s.Group, s.Topic, o)
+	whileConsuming, done := context.WithCancel(ctx)
+	defer done()
+	go r.keepSchedules(whileConsuming, &s, consumer)
 	h = withTimeouts(r.withSteps(h, s.Steps), s.TimeoutsMs)
 	if registered != nil {
 		defer watchRegistration(consumer, registered)()

@@ -64,7 +64,7 @@ def test_an_existing_group_gets_a_stricter_rule_once_and_none_that_ends_jobs(pro
 def test_a_new_group_has_room_for_the_timeout_of_a_task(project, broker):
     project.write('app.task(name="train", timeout="48h")(lambda: None)')
     project.drain()
-    broker.run("group", "create", "h", "--profile", "jobs", "--max-total", "48h1m")
+    broker.run("group", "create", "h", "--profile", "jobs", "--max-total", "48h")
     assert project.rules("tasks") == project.rules("h")
 
 

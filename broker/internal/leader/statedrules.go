@@ -17,7 +17,8 @@ import (
 
 // statable is a rule that a worker can apply to an existing group. No such change ends or deletes a job.
 type statable struct {
-	number uint8
+	number  uint8
+	isLimit bool // a lower value is stricter
 	// value returns what is remembered of the stated rules. It is 0 if they do not have this rule.
 	value func(stated *protocol.GroupRules) uint64
 	// apply adds the rule to update, unless the current rules already satisfy it.
@@ -46,7 +47,7 @@ var statables = []statable{
 	lowerLimit("max-per-key"),
 	lowerLimit("max-key-rate"),
 	{
-		number: ruleWithFlag("max-rate").Number,
+		number: ruleWithFlag("max-rate").Number, isLimit: true,
 		value: func(stated *protocol.GroupRules) uint64 {
 			if stated.MaxRate == 0 {
 				return 0
@@ -67,17 +68,17 @@ func ruleWithFlag(flag string) *protocol.Rule {
 
 func newStatable(flag string, apply func(update, stated, current *protocol.GroupRules)) statable {
 	rule := ruleWithFlag(flag)
-	return statable{rule.Number, rule.Get, apply}
+	return statable{number: rule.Number, value: rule.Get, apply: apply}
 }
 
 // lowerLimit returns a rule that is applied if the group has no limit or a higher one.
 func lowerLimit(flag string) statable {
 	rule := ruleWithFlag(flag)
-	return newStatable(flag, func(update, stated, current *protocol.GroupRules) {
+	return statable{rule.Number, true, rule.Get, func(update, stated, current *protocol.GroupRules) {
 		if has := rule.Get(current); has == 0 || rule.Get(stated) < has {
 			rule.Set(update, rule.Get(stated))
 		}
-	})
+	}}
 }
 
 // newlyStated returns the stated values that a group has not seen before, and the update that they cause.
@@ -85,11 +86,16 @@ func newlyStated(stated, current protocol.GroupRules, seen []codec.Rule) (values
 	stated.RatePerMs = cmp.Or(stated.RatePerMs, uint32(ruleWithFlag("rate-per").Default))
 	stated = stated.Merge(protocol.GroupRules{}) // drops the values that remove a limit
 	for _, x := range statables {
-		value := codec.Rule{Number: x.number, InForce: true, Value: x.value(&stated)}
-		if value.Value != 0 && !slices.Contains(seen, value) {
-			values = append(values, value)
-			x.apply(&update, &stated, &current)
+		value := x.value(&stated)
+		if value == 0 || slices.ContainsFunc(seen, func(r codec.Rule) bool { return r.Number == x.number && r.Value == value }) {
+			continue
 		}
+		against, before := current, update
+		if x.isLimit && slices.Contains(seen, codec.Rule{Number: x.number, InForce: true, Value: x.value(&current)}) {
+			against = protocol.GroupRules{} // a worker has set this limit, so its successor may correct it
+		}
+		x.apply(&update, &stated, &against)
+		values = append(values, codec.Rule{Number: x.number, InForce: update != before, Value: value})
 	}
 	return values, update
 }

@@ -26,9 +26,6 @@ type Group struct {
 	Timeout time.Duration
 }
 
-// timeoutMargin is the time beyond a task's timeout that an attempt may need, to wait for a handler and to stop.
-const timeoutMargin = time.Minute
-
 // Apply creates the group if it is missing, and otherwise has the broker apply the stated rules that are stricter. It
 // returns the rules that the group then has. It waits for a broker that is down until ctx ends. Any error other than that
 // of ctx is a final refusal.
@@ -39,7 +36,7 @@ func (g Group) Apply(ctx context.Context, c *client.Client, log *slog.Logger) (c
 	stated := g.Stated
 	stated.MaxTotalMs = 0 // only a timeout changes this limit of an existing group
 	if limit := g.All.MaxTotalMs; g.Stated.MaxTotalMs == 0 && limit != 0 && uint64(g.Timeout.Milliseconds()) > limit {
-		stated.MaxTotalMs = uint64((g.Timeout + timeoutMargin).Milliseconds())
+		stated.MaxTotalMs = uint64(g.Timeout.Milliseconds())
 		g.All.MaxTotalMs, g.All.MaxRenewals = stated.MaxTotalMs, cmp.Or(g.Stated.MaxRenewals, protocol.UnlimitedRenewals)
 	}
 	err = untilAnswered(ctx, log.With("group", g.Name), "cannot create a group; retrying", func() error {
@@ -83,7 +80,7 @@ func (g Group) WarnAboutLimits(log *slog.Logger, current client.GroupRules) {
 	if limit := current.MaxTotalMs; limit != 0 && limit < uint64(g.Timeout.Milliseconds()) {
 		log.Warn("the group ends an attempt before the timeout of a task", "group", g.Name, "timeout", g.Timeout,
 			"max_total", protocol.TextOfMs(limit),
-			"hint", fmt.Sprintf("run leasemq group update %s --max-total %v", g.Name, g.Timeout+timeoutMargin))
+			"hint", fmt.Sprintf("run leasemq group update %s --max-total %v", g.Name, g.Timeout))
 	}
 }
 

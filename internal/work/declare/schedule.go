@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -39,21 +40,21 @@ const recheckAfter = 250 * time.Millisecond
 // Schedules puts schedules, and creates their topics if those are missing. It waits for a broker that is down until ctx
 // ends. It returns an error if a schedule is invalid. Other refusals are only logged, because an operator may have put
 // the schedule for a worker that lacks the right, and because the worker can still run jobs.
-func Schedules(ctx context.Context, c *client.Client, log *slog.Logger, stated []Schedule) error {
-	created, err := putAll(ctx, c, log, stated, true)
+func Schedules(ctx context.Context, c *client.Client, log *slog.Logger, stated []Schedule) (Placed, error) {
+	placed := map[string]client.Schedule{} // by the stated name
+	created, err := putAll(ctx, placer{client: c, mayMove: true, placed: placed}, log, stated)
 	if err == nil && len(created) > 0 {
 		select {
 		case <-time.After(recheckAfter):
-			_, err = putAll(ctx, c, log, created, false)
+			_, err = putAll(ctx, placer{client: c, placed: placed}, log, created)
 		case <-ctx.Done():
 		}
 	}
-	return err
+	return slices.Collect(maps.Values(placed)), err
 }
 
 // putAll returns the schedules of tasks that it has created.
-func putAll(ctx context.Context, c *client.Client, log *slog.Logger, stated []Schedule, mayMove bool) (created []Schedule, err error) {
-	p := placer{client: c, mayMove: mayMove}
+func putAll(ctx context.Context, p placer, log *slog.Logger, stated []Schedule) (created []Schedule, err error) {
 	for _, s := range stated {
 		p.log = log.With("schedule", s.Name)
 		var name string
@@ -85,7 +86,8 @@ func putAll(ctx context.Context, c *client.Client, log *slog.Logger, stated []Sc
 type placer struct {
 	client  *client.Client
 	log     *slog.Logger
-	mayMove bool // a task may take its schedule along from another topic
+	mayMove bool                       // a task may take its schedule along from another topic
+	placed  map[string]client.Schedule // gets the schedules of tasks that were put
 
 	stored []client.ScheduleInfo // those that the user may look at
 	listed bool
@@ -119,6 +121,9 @@ func (p *placer) put(ctx context.Context, s *Schedule) (name string, result clie
 	if errors.Is(err, client.ErrNotAllowed) && s.Program != "" && old == nil && wanted.Name == s.Name {
 		wanted.Name = p.nameWithTopic(s) // the name may be taken on a topic that is hidden from this user
 		result, err = p.client.PutSchedule(ctx, wanted, client.PutScheduleOptions{Create: true})
+	}
+	if err == nil && s.Program != "" {
+		p.placed[s.Name] = wanted
 	}
 	if err == nil && old != nil && old.Message.Topic != s.Message.Topic {
 		p.log.Warn("moved the schedule from another topic", "from", old.Message.Topic, "to", s.Message.Topic,

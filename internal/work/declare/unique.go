@@ -139,7 +139,7 @@ func (k Keys) refusal(has *protocol.ListUniqueRulesAnswer, changed []plumbing.Un
 	var commands []string
 	for _, r := range changed {
 		got := has.Of(r.Tag)
-		if got.Until == r.Until && (got.ForMs == r.ForMs || got.Tag == "" && r.ForMs == 0 && r.Until == protocol.UniqueUntilWindow) {
+		if got.Until == r.Until && (got.ForMs == r.ForMs || got.Tag == "" && r.ForMs == 0) {
 			continue
 		}
 		command := fmt.Sprintf("leasemq topic unique %s --tag '%s' --unique-until %s", k.Topic, r.Tag, r.Until)

@@ -2,7 +2,6 @@ package schedules
 
 import (
 	"maps"
-	"time"
 
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/tasks"
@@ -13,16 +12,14 @@ import (
 )
 
 // A task's schedule is dropped when the task's program no longer has it: no worker declares the schedule, and a worker
-// of the same program declares the task without it. The absence of workers therefore proves nothing.
-//
-// A worker puts its schedules only when it starts. If one that has the schedule was merely away, because it was cut off
-// or was replacing its process, the leader restores the schedule from memory as soon as that worker declares it again.
+// of the same program declares the task without it. The absence of workers therefore proves nothing. A worker that has
+// the schedule, and was merely away, puts it again with its next session.
 
 const (
 	// dropAfterMs covers the time between a starting worker's put and its declaration.
 	dropAfterMs = 5000
-	// restorableForMs is how long the leader remembers a dropped schedule.
-	restorableForMs = int64(24 * time.Hour / time.Millisecond)
+	// resumeWithinMs is how long a dropped schedule that is put again still sends a tick that it has missed.
+	resumeWithinMs = 60 * 60 * 1000
 )
 
 // droppedSchedule is a schedule that the leader has deleted at the lease clock atMs.
@@ -39,42 +36,40 @@ func (sc *Schedules) dropUndeclared(name string, p *plan) (dropped bool) {
 	}
 	s, topic := p.of, ""
 	sc.Hold(func(tx *journal.Tx) {
+		nowMs := sc.NowMs()
 		if sc.State.Schedules.Named(name) != s || sc.isDeclared(s) || !sc.isOmitted(s, p.program) {
 			p.dropAtMs = 0
 			return
 		}
 		if p.dropAtMs == 0 {
-			p.dropAtMs = sc.NowMs() + dropAfterMs
+			p.dropAtMs = nowMs + dropAfterMs
 		}
-		if sc.NowMs() >= p.dropAtMs {
-			topic, dropped = sc.topicOf(s), sc.write(&codec.Schedule{Op: codec.OpDelete, Topic: s.Topic, Name: s.Name})
+		if nowMs < p.dropAtMs {
+			return
+		}
+		topic = sc.topicOf(s)
+		need := journal.Need{Bytes: node.SmallRecordBytes, Disk: journal.ForState, What: "schedules"}
+		_, err := tx.Write(need, func(tx *journal.Tx) { tx.Append(&codec.Schedule{Op: codec.OpDelete, Topic: s.Topic, Name: s.Name}) })
+		if dropped = err == nil; dropped { // otherwise the next pass tries again
+			maps.DeleteFunc(sc.dropped, func(_ string, d droppedSchedule) bool { return nowMs-d.atMs > resumeWithinMs })
+			sc.dropped[name] = droppedSchedule{s, nowMs}
 		}
 	})
 	if dropped {
-		sc.dropped[name] = droppedSchedule{s, p.dropAtMs}
-		sc.noteAction("schedule delete", topic, name+" (its task no longer declares it)")
+		sc.NoteWhenStable(actionlog.Entry{
+			Time: sc.Clock.Wall(), Action: "schedule delete", Result: actionlog.Done, Topic: topic,
+			Details: name + " (its task no longer declares it)", Client: "the broker",
+		})
 	}
 	return dropped
 }
 
-// restoreDeclared puts back the dropped schedules that a worker has declared since. It takes the lock.
-func (sc *Schedules) restoreDeclared() {
-	maps.DeleteFunc(sc.dropped, func(name string, d droppedSchedule) (forget bool) {
-		topic, restored := "", false
-		sc.Hold(func(*journal.Tx) {
-			_, hasTopic := sc.State.Topics.WithID(d.Topic)
-			forget = !hasTopic || sc.State.Schedules.Named(name) != nil || sc.NowMs()-d.atMs > restorableForMs
-			if !forget && sc.isDeclared(d.Schedule) && sc.State.Schedules.Len() < sc.Limits.Schedules {
-				rec := d.ScheduleRow.Schedule
-				rec.Op, rec.SinceMs = codec.OpUpdate, d.AfterMs() // a tick that it has missed is due, as after downtime
-				topic, restored = sc.topicOf(d.Schedule), sc.write(&rec)
-			}
-		})
-		if restored {
-			sc.noteAction("schedule put", topic, name+" (a worker declares it again)")
-		}
-		return forget || restored
-	})
+// recentlyDropped returns the schedule with a name that was dropped within resumeWithinMs, or nil. The caller holds the lock.
+func (sc *Schedules) recentlyDropped(name string) *state.Schedule {
+	if d, ok := sc.dropped[name]; ok && sc.NowMs()-d.atMs <= resumeWithinMs {
+		return d.Schedule
+	}
+	return nil
 }
 
 // isDeclared reports whether a worker of any program declares the schedule's task with a schedule.
@@ -98,17 +93,4 @@ func (sc *Schedules) isOmitted(s *state.Schedule, program string) bool {
 		}
 	}
 	return false
-}
-
-// write appends rec, and reports whether the journal has accepted it. After a refusal, the next pass tries again.
-func (sc *Schedules) write(rec *codec.Schedule) bool {
-	need := journal.Need{Bytes: node.SmallRecordBytes + len(rec.Message), Disk: journal.ForState, What: "schedules"}
-	_, err := sc.Tx.Write(need, func(tx *journal.Tx) { tx.Append(rec) })
-	return err == nil
-}
-
-func (sc *Schedules) noteAction(action, topic, details string) {
-	sc.NoteWhenStable(actionlog.Entry{
-		Time: sc.Clock.Wall(), Action: action, Result: actionlog.Done, Topic: topic, Details: details, Client: "the broker",
-	})
 }

@@ -93,10 +93,10 @@ func (sc *Schedules) DecidePut(o *request.Request) {
 		Op: codec.OpUpdate, SinceMs: sc.Clock.Wall().UnixMilli(), EveryMs: put.EveryMs, SkipIfOpen: put.SkipIfOpen,
 		Name: []byte(put.Name), Cron: []byte(put.Cron), Zone: []byte(put.Zone), Message: put.Message,
 	}
-	if old != nil && old.EveryMs == put.EveryMs {
-		if cron, zone := timetable.Normalize(string(old.Cron), string(old.Zone)); cron == put.Cron && zone == put.Zone {
-			rec.SinceMs = old.SinceMs // a tick that is due stays due
-		}
+	if old != nil && put.hasTimesOf(old) {
+		rec.SinceMs = old.SinceMs // a tick that is due stays due
+	} else if dropped := sc.recentlyDropped(put.Name); old == nil && dropped != nil && put.hasTimesOf(dropped) {
+		rec.SinceMs = dropped.AfterMs()
 	}
 	if slot, exists := sc.State.Topics.Named(put.Topic); exists {
 		topic := sc.State.Topics.At(slot)
@@ -118,6 +118,11 @@ func (sc *Schedules) DecidePut(o *request.Request) {
 	o.Reply(&a)
 }
 
+func (put *Put) hasTimesOf(s *state.Schedule) bool {
+	cron, zone := timetable.Normalize(string(s.Cron), string(s.Zone))
+	return s.EveryMs == put.EveryMs && cron == put.Cron && zone == put.Zone
+}
+
 // store appends rec, after creating its topic if that is missing and the request allows it.
 func (sc *Schedules) store(o *request.Request, topic string, rec *codec.Schedule) error {
 	need := journal.Need{Bytes: PutLogBytes, Disk: journal.ForState, What: "schedules"}
@@ -130,6 +135,7 @@ func (sc *Schedules) store(o *request.Request, topic string, rec *codec.Schedule
 	}
 	rec.Topic = sc.State.Topics.At(slot).ID
 	sc.Tx.Append(rec)
+	delete(sc.dropped, string(rec.Name))
 	sc.Later(sc.Loop.Kick)
 	return nil
 }

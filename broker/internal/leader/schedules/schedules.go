@@ -6,6 +6,7 @@
 package schedules
 
 import (
+	"cmp"
 	"errors"
 	"maps"
 	"strconv"
@@ -29,9 +30,8 @@ type Schedules struct {
 	sender     *send.Sender
 	topicToUse send.TopicSource
 
-	// Only Pass uses these maps, whose keys are the names of schedules.
-	plans   map[string]*plan
-	dropped map[string]droppedSchedule
+	plans   map[string]*plan           // by name; only Pass uses it
+	dropped map[string]droppedSchedule // by name; the journal lock guards it
 
 	sent, skipped, missed atomic.Uint64 // ticks
 	overdueMs             atomic.Int64  // see the metric schedule_overdue_ms
@@ -72,7 +72,6 @@ const busyPause = 20 * time.Millisecond
 // Pass sends all due ticks and returns the time until the next pass. It takes the lock. Passes run at every whole
 // second of the wall clock, where all ticks lie, so a clock that jumps is noticed within a second.
 func (sc *Schedules) Pass(run background.Run) time.Duration {
-	sc.restoreDeclared()
 	all := new(state.Schedules)
 	sc.Hold(func(*journal.Tx) { all = sc.State.Schedules.Copy() })
 	maps.DeleteFunc(sc.plans, func(name string, _ *plan) bool { return all.Named(name) == nil })
@@ -110,7 +109,7 @@ func (sc *Schedules) Pass(run background.Run) time.Duration {
 		}
 	}
 	sc.overdueMs.Store(overdueMs)
-	if all.Len() == 0 && len(sc.dropped) == 0 {
+	if all.Len() == 0 {
 		return background.Never
 	}
 	nextSecond := time.UnixMilli(nowMs).Truncate(time.Second).Add(time.Second)
@@ -122,7 +121,8 @@ func (sc *Schedules) planFor(name string, s *state.Schedule) *plan {
 	if p != nil && p.of == s {
 		return p
 	}
-	p = &plan{of: s, program: codec.Program(s.Message)}
+	before := cmp.Or(p, new(plan)) // each tick makes a new version of the schedule
+	p = &plan{of: s, program: codec.Program(s.Message), dropAtMs: before.dropAtMs}
 	if p.times, p.err = timetable.New(string(s.Cron), string(s.Zone), s.EveryMs); p.err == nil {
 		if p.nextMs = p.times.Next(s.AfterMs()); p.nextMs == 0 {
 			p.err = errors.New("it has no further tick")
