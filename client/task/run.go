@@ -24,11 +24,11 @@ import (
 // different topics can overlap. For pools of different sizes, use one Mux per topic.
 //
 // Work first creates missing topics and groups, and puts the tasks' schedules. A new topic gets priorities. A new group
-// gets the option Profile, by default "jobs", with room for the tasks' Retries and Timeout. An existing group gets that room
-// where they exceed the profile's limits. Work logs a warning if an operator has set lower ones. The broker deletes the schedule of a
-// task that no longer has one.
+// gets the option Profile, by default "jobs", with room for the tasks' Retries and Timeout. An existing group gets room
+// for a Timeout beyond the profile's limit, and Work logs a warning if its other limits are too low. The broker deletes the
+// schedule of a task that no longer has one.
 //
-// Work also stores each task's rule for unique keys, and removes the stored rule of a task that states none.
+// Work also stores each task's rule for unique keys, and removes the declared rule of a task that states none.
 //
 // Errors: those of client.Consumer.Run, which stop all consumers; an error if the Mux is empty or a schedule is invalid;
 // an error if FilterTags or the filter of a group omits one of the tasks, because the group would skip its jobs;
