@@ -98,7 +98,7 @@ func Gather[K ChildKey, A, R any](ctx context.Context, name string, t *task.Task
 // Child is one job of All. Into returns it.
 type Child struct {
 	build   func(context.Context, []task.SendOption) (attempt.Child, error)
-	deliver func(*attempt.Call, *client.Step) error
+	deliver func(*client.Step) error
 }
 
 // Into returns a child whose result All stores in *result, unless that pointer is nil. The key is as in Gather. The options
@@ -112,8 +112,8 @@ func childOf[A, R any](store func(R), key string, t *task.Task[A, R], args A, ow
 		build: func(ctx context.Context, common []task.SendOption) (attempt.Child, error) {
 			return newChild(ctx, key, t, args, slices.Concat(common, own))
 		},
-		deliver: func(a *attempt.Call, ended *client.Step) error {
-			result, err := resultOf[R](a, ended)
+		deliver: func(ended *client.Step) error {
+			result, err := resultOf[R](ended)
 			if err == nil {
 				store(result)
 			}
@@ -157,7 +157,7 @@ func All(ctx context.Context, name string, children []Child, options ...Option) 
 	for i, c := range ended {
 		switch c.State {
 		case protocol.StepDone:
-			if err := children[i].deliver(a, &c); errors.Is(err, task.ErrNoResult) { // no deployment can supply it
+			if err := children[i].deliver(&c); errors.Is(err, task.ErrNoResult) { // no deployment can supply it
 				a.Misfit(name, false)
 				failed.Children = append(failed.Children, FailedChild{c.Key, c.ID, client.EndingDone, noResultReason})
 			} else if err != nil {
@@ -178,15 +178,13 @@ func All(ctx context.Context, name string, children []Child, options ...Option) 
 const noResultReason = "it has no result, for example because it was acked as a duplicate"
 
 // resultOf follows task.Job.Wait.
-func resultOf[R any](a *attempt.Call, child *client.Step) (result R, err error) {
+func resultOf[R any](child *client.Step) (result R, err error) {
 	switch {
 	case isNone[R](), !child.HasValue && reflect.TypeFor[R]().Kind() == reflect.Interface:
 	case !child.HasValue:
 		err = task.ErrNoResult
 	default:
-		if err = taskjson.Decode(child.Value, &result); err == nil {
-			warnOfUnknownField[R](a, child.Name, child.Value)
-		}
+		err = taskjson.DecodeSaved(child.Value, &result)
 	}
 	return result, err
 }

@@ -22,7 +22,8 @@
 // The function later starts again from its first line, and each step that is saved under its name returns its value at once.
 //
 //   - Return the errors of steps that you do not expect. Compensate only after a [*FailedError], never after any error.
-//     Use [Try] or task.StepRetries for a function whose failure the job handles.
+//     Use [Try] or task.StepRetries for a function whose failure the job handles. The failure of a plain [Run] is final
+//     as soon as another step follows it.
 //   - Code outside steps runs again at every resumption and retry, including deferred calls. Put effects, clocks, random
 //     numbers and reads of changing data into steps.
 //   - The function of a step can run twice, because a worker can die before the save. Give providers [Key].
@@ -50,7 +51,7 @@
 //
 // A suspension or a mistake decides the outcome of the attempt even if the function or middleware drops the error, and all
 // later steps return it without running. If a saved value no longer fits its type, the job is postponed for another
-// version of the worker.
+// version of the worker. It still fits if fields were only added, or only removed.
 //
 // Values are converted to JSON as in package task, so unexported fields are not saved.
 package step

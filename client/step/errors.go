@@ -28,10 +28,11 @@ type FailedError struct {
 	Step     string
 	TimedOut bool
 	Children []FailedChild // in the order of their keys, or in All as they were given
-	// Reason is the first 1,024 bytes of the error of Try's function, and ErrorType the name of its type, as %T prints it.
+	// Reason is the first 1,024 bytes of the error of the step's function, and ErrorType the name of its type, as %T prints it.
 	Reason, ErrorType string
 
 	badSignal error
+	isPlain   bool // the first attempt has got the function's own error
 }
 
 func failedRun(name string, e *attempt.RunError) *FailedError {
@@ -75,6 +76,16 @@ func (e *FailedError) Error() string {
 		text.WriteString(": " + c.Reason)
 	}
 	return text.String()
+}
+
+// Is lets a replay of Run take the same branch as the attempt that got the function's own error. It reports whether the
+// text of target is one of the parts of Reason, which colons and line breaks separate.
+func (e *FailedError) Is(target error) bool {
+	if !e.isPlain || target == nil || target == ErrSuspended || target == client.ErrDuplicate {
+		return false
+	}
+	parts := func(text string) string { return ": " + strings.ReplaceAll(text, "\n", ": ") + ": " }
+	return strings.Contains(parts(e.Reason), parts(target.Error()))
 }
 
 // Unwrap returns a client.ErrReject, and ErrTimeout after a time-out.

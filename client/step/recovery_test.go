@@ -54,14 +54,14 @@ func (w *world) retry(job *task.Job[string]) {
 }
 
 var recoveries = map[string]func(*world){
-	"steps after an unsaved failure give it no new retries": func(w *world) {
+	"steps after a failure give the job no new retries": func(w *world) {
 		w.wantDead(w.startTask(func(ctx context.Context) (string, error) {
 			if _, err := step.Run(ctx, "charge", w.failing("charge", 3)); err != nil {
 				w.run(ctx, fmt.Sprint("log ", task.Delivery(ctx).Attempt))
 				return "", fmt.Errorf("checkout: %v", err)
 			}
 			return "shipped", nil
-		}, task.WithSteps(), task.Retries(2)), `"charge" failed and "log 3" followed: resume the job with dlq retry --from-step`)
+		}, task.WithSteps(), task.Retries(2)), `"charge" failed and "log 1", "log 2" followed: resume the job with dlq retry --from-step`)
 	},
 	"a step after an ignored failure keeps its retries": func(w *world) {
 		w.wantResult(w.start(func(ctx context.Context) (string, error) {
@@ -275,25 +275,6 @@ func TestAShutdownReleasesAJobBetweenStepsWhichCountAsProgress(t *testing.T) {
 	})
 }
 
-func TestAWorkerWarnsOnceOfAnUnsavedFailureAndOfARenamedField(t *testing.T) {
-	var log strings.Builder
-	defer slog.SetDefault(slog.Default())
-	slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
-	inMemory(t, func(w *world) {
-		w.wantResult(w.start(func(ctx context.Context) (string, error) {
-			if step.Run(ctx, "charge", w.failing("charge", 9)); w.count("attempt") == 1 {
-				returning(struct{ Cents int }{500})(ctx)
-			} else {
-				returning(struct{ Amount int }{})(ctx)
-			}
-			return "", cmp.Or(step.Sleep(ctx, "one", nap), step.Sleep(ctx, "two", nap))
-		}), "")
-	})
-	if got := log.String(); strings.Count(got, "step.Try") != 1 || strings.Count(got, "Cents") != 1 {
-		t.Errorf("the log is %s", got)
-	}
-}
-
 func blockWithoutContext(context.Context) (string, error) {
 	time.Sleep(5 * time.Second)
 	return "late", nil
@@ -397,19 +378,6 @@ func TestARejectionAfterAHandledTimeOutNamesTheWait(t *testing.T) {
 			w.wantDead(job, `not approved; dlq retry keeps the timeout of step "approved": to wait again, add --from-step`)
 			w.retry(job)
 		}
-	})
-}
-
-func TestOnlyWaitTakesNullForAZeroValue(t *testing.T) {
-	inMemory(t, func(w *world) {
-		job := w.start(func(ctx context.Context) (string, error) {
-			return "", cmp.Or(errorOf(step.Wait[string](ctx, "ok", 0)), errorOf(step.Receive[*string](ctx, "pointer", "ok")),
-				errorOf(step.Receive[struct{}](ctx, "empty", "ok")), errorOf(step.Receive[string](ctx, "text", "ok")))
-		})
-		for key := range 4 {
-			w.must(job.SignalWithKey(w.ctx, "ok", fmt.Sprint(key), nil))
-		}
-		w.wantDead(job, `step "text" cannot decode its signal: null is not a string`)
 	})
 }
 

@@ -1,11 +1,9 @@
 package step
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/rand"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -99,8 +97,11 @@ func markedCaller() string {
 // Run returns the value that is saved under name. If there is none, it calls f and saves its value, as durably as an ack.
 // Run always returns the value as it is decoded from JSON, also the first time. It never suspends the job.
 //
-// If f fails, nothing is saved, and Run returns its error. The name may then be used again. Use Try if the job handles that
-// error. In a task with task.StepRetries, Run is Try.
+// If f fails, Run returns its error, and a retry of the job calls f again. If the job instead goes on to another step, the
+// failure is saved: f never runs again, and a replay returns a *FailedError. errors.Is matches that error with the original
+// one by its text, but errors.As cannot. A further Run with the same name is a step of its own, with the same Key.
+//
+// Use Try to give f retries before the job handles its error. In a task with task.StepRetries, Run is Try.
 func Run[T any](ctx context.Context, name string, f func(context.Context) (T, error)) (T, error) {
 	return run(ctx, name, f, nil)
 }
@@ -127,6 +128,10 @@ func run[T any](ctx context.Context, name string, f func(context.Context) (T, er
 		}
 		return value, err
 	}
+	keyName := name
+	if a := attempt.FromContext(ctx); a != nil {
+		name = a.NameOfCall(name)
+	}
 	a, err := begin(ctx, name)
 	if err != nil {
 		return zero, err
@@ -144,19 +149,20 @@ func run[T any](ctx context.Context, name string, f func(context.Context) (T, er
 	}
 	text, saved, err := a.BeginRun(name)
 	if err == nil && !saved {
-		text, err = runAndSave(ctx, a, name, f, tries)
+		text, err = runAndSave(context.WithValue(ctx, runningKey{}, keyName), a, name, f, tries)
 	}
 	if failed, ok := err.(*attempt.RunError); ok {
-		return zero, a.Raise(failedRun(name, failed))
+		e := failedRun(name, failed)
+		if e.isPlain = tries == nil; e.isPlain {
+			a.NotePlainReplay(name)
+		}
+		return zero, a.Raise(e)
 	}
 	if err != nil {
 		return zero, err
 	}
-	if err := taskjson.Decode(text, &value); err != nil {
+	if err := taskjson.DecodeSaved(text, &value); err != nil {
 		return zero, a.Decline(fmt.Errorf("cannot decode the saved value of step %q: %w", name, err))
-	}
-	if saved {
-		warnOfUnknownField[T](a, name, text)
 	}
 	return value, nil
 }
@@ -173,7 +179,7 @@ func checkTries(a *attempt.Call, name string, tries *settings) error {
 
 func runAndSave[T any](ctx context.Context, a *attempt.Call, name string, f func(context.Context) (T, error), tries *settings) (text []byte, err error) {
 	defer a.AbandonRun(name) // also after a panic; it has no effect after Save or Fail
-	ctx, release := a.RunContext(context.WithValue(ctx, runningKey{}, name))
+	ctx, release := a.RunContext(ctx)
 	defer release()
 	if tries != nil && tries.retries != nil {
 		a.SetRetries(name, *tries.retries)
@@ -208,7 +214,7 @@ func runAndSave[T any](ctx context.Context, a *attempt.Call, name string, f func
 	if err != nil {
 		return nil, err
 	}
-	if text, err = encodeExactly(value); err != nil {
+	if text, err = taskjson.EncodeStepValue(value); err != nil {
 		return nil, a.Reject("cannot save the value of step %q: %v", name, err)
 	}
 	return a.Save(name, text, ran)
@@ -216,29 +222,6 @@ func runAndSave[T any](ctx context.Context, a *attempt.Call, name string, f func
 
 func describe(err error) attempt.RunError {
 	return attempt.RunError{Type: fmt.Sprintf("%T", err), Text: fmt.Sprint(err)}
-}
-
-func warnOfUnknownField[T any](a *attempt.Call, name string, text []byte) {
-	if err := taskjson.UnknownField[T](text); err != nil {
-		a.Warn("a saved value has a field that its type does not know", "step", name, "error", err,
-			"hint", "if the field was renamed, its value is lost: keep the old name in its json tag")
-	}
-}
-
-// encodeExactly refuses a value whose JSON would decode to something else.
-func encodeExactly[T any](value T) ([]byte, error) {
-	text, err := taskjson.Encode(&value, "value")
-	if err != nil {
-		return nil, err
-	}
-	var decoded T
-	if err := taskjson.Decode(text, &decoded); err != nil {
-		return nil, err
-	}
-	if again, err := taskjson.Encode(&decoded, "value"); err != nil || !taskjson.Equal(text, again) {
-		return nil, fmt.Errorf("it would decode changed: use a concrete type that encoding/json can restore, not %v", reflect.TypeFor[T]())
-	}
-	return text, nil
 }
 
 // Do is Run for a function without a value.
@@ -276,24 +259,19 @@ func Sleep(ctx context.Context, name string, d time.Duration) error {
 
 // Wait returns the signal with a name, and suspends the job until there is one; see task.Job.Signal. The signal may have
 // arrived before the step. timeout counts from when the step first began. With 0 there is none, and a negative one has
-// already passed. Wait[task.None] accepts any value. As in encoding/json, the signal null is the zero value of any T.
-// The worker warns of that, whereas Receive refuses it.
+// already passed. Wait[task.None] accepts any value. The signal null has the wrong type, unless T can be nil or has no
+// content.
 //
 // Errors: a *FailedError if the signal is not a T, or if the time-out has passed. The latter matches ErrTimeout.
 func Wait[T any](ctx context.Context, name string, timeout time.Duration) (T, error) {
-	return receive[T](ctx, name, name, []Option{Timeout(timeout)}, true)
+	return Receive[T](ctx, name, name, Timeout(timeout))
 }
 
 // Receive is like Wait, but returns the oldest unread signal with the name signal. Several steps can thus read the signals
-// of task.Job.SignalWithKey in order. It takes the options Timeout and KeepOpen. The signal null has the wrong type,
-// unless T can be nil or has no content.
+// of task.Job.SignalWithKey in order. It takes the options Timeout and KeepOpen.
 //
 // After a time-out without KeepOpen, the broker refuses signals with that name until another step waits for one.
 func Receive[T any](ctx context.Context, name, signal string, options ...Option) (T, error) {
-	return receive[T](ctx, name, signal, options, false)
-}
-
-func receive[T any](ctx context.Context, name, signal string, options []Option, acceptsNull bool) (T, error) {
 	var value, zero T
 	a, err := begin(ctx, name)
 	if err != nil {
@@ -310,30 +288,12 @@ func receive[T any](ctx context.Context, name, signal string, options []Option, 
 	case timedOut:
 		return zero, a.Raise(&FailedError{Step: name, TimedOut: true})
 	default:
-		err := taskjson.Decode(text, &value)
-		if err == nil && losesNull(text, value) {
-			if acceptsNull {
-				a.Warn("a wait has read the signal null as the zero value of its type", "step", name,
-					"hint", "step.Receive refuses such a signal")
-			} else {
-				err = fmt.Errorf("null is not a %T", value)
-			}
-		}
-		if err != nil {
+		if err := taskjson.DecodeValue(text, &value); err != nil {
 			a.Misfit(name, true)
 			return zero, a.Raise(&FailedError{Step: name, badSignal: err})
 		}
 		return value, nil
 	}
-}
-
-// losesNull reports whether text is null, although the value that it was decoded to stands for something else.
-func losesNull[T any](text []byte, value T) bool {
-	if string(bytes.TrimSpace(text)) != "null" || reflect.TypeFor[T]().Size() == 0 {
-		return false
-	}
-	again, _ := json.Marshal(&value)
-	return string(again) != "null"
 }
 
 func isNone[T any]() bool { return reflect.TypeFor[T]() == reflect.TypeFor[task.None]() }

@@ -133,8 +133,12 @@ var guarantees = map[string]func(*world){
 		keys := map[string]int{}
 		job := w.start(func(ctx context.Context) (string, error) {
 			keys[step.Key(ctx)]++
-			step.Do(ctx, "a", func(ctx context.Context) error { keys[step.Key(ctx)]++; return errors.New("not saved") })
-			return "", step.Sleep(ctx, "nap", nap)
+			return "", step.Do(ctx, "a", func(ctx context.Context) error {
+				if keys[step.Key(ctx)]++; task.Delivery(ctx).Attempt == 1 {
+					return errors.New("not saved")
+				}
+				return nil
+			})
 		})
 		w.wantResult(job, "")
 		w.wantResult(w.send(), "")

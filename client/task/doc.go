@@ -35,7 +35,7 @@
 // Programs in other languages can therefore send and run the same tasks. Values are converted by encoding/json, except that
 // nil slices and maps are sent as empty ones, and that a number in an interface value arrives as a json.Number, with all
 // its digits. In a string, each byte that is not UTF-8 arrives as U+FFFD, so use []byte for binary data. It is an error if
-// that makes two keys of a map equal. Python reads the number of a time.Duration as seconds, so use [Duration] in a task
+// that makes two keys of a map equal. Python refuses the number of a time.Duration, so use [Duration] in a task
 // that crosses languages.
 //
 // # Deployments

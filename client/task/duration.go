@@ -11,9 +11,10 @@ import (
 )
 
 // Duration is a time.Duration that other languages can read. Use it in arguments and results that Python sees as a
-// timedelta. A time.Duration itself is encoded as a number of nanoseconds, which Python would take for seconds.
+// timedelta. A time.Duration itself is encoded as a number of nanoseconds, which Python refuses.
 //
-// The JSON form is that of ISO 8601, such as "PT1M30S". A number is read as seconds. Python keeps only microseconds.
+// The JSON form is that of ISO 8601, such as "PT1M30S". A number is read as seconds, but an integer of 1,000,000 or more is
+// refused, because it may be a time.Duration. Python keeps only microseconds.
 type Duration time.Duration
 
 // String formats d as time.Duration does.
@@ -47,8 +48,9 @@ var (
 	// In isoPattern, # stands for a number. Months are refused, but pydantic writes 365 days as a year.
 	isoPattern = regexp.MustCompile(strings.ReplaceAll(
 		`^([-+]?)P(?:#Y)?(?:#W)?(?:#D)?(?:T(?:#H)?(?:#M)?(?:#S)?)?$`, "#", `(\d{1,20}(?:\.\d{1,20})?)`))
-	isoUnits       = []time.Duration{365 * day, 7 * day, day, time.Hour, time.Minute, time.Second}
-	secondsPattern = regexp.MustCompile(`^-?\d{1,20}(\.\d{1,30})?([eE][-+]?\d{1,2})?$`)
+	isoUnits           = []time.Duration{365 * day, 7 * day, day, time.Hour, time.Minute, time.Second}
+	nanosecondsPattern = regexp.MustCompile(`^-?\d{7,}$`)
+	secondsPattern     = regexp.MustCompile(`^-?\d{1,20}(\.\d{1,30})?([eE][-+]?\d{1,2})?$`)
 )
 
 // UnmarshalJSON accepts the form of ISO 8601 without months, and a number of seconds.
@@ -64,6 +66,8 @@ func (d *Duration) UnmarshalJSON(value []byte) error {
 	switch parts := isoPattern.FindStringSubmatch(text); {
 	case string(value) == "null":
 		return nil
+	case nanosecondsPattern.Match(value):
+		return fmt.Errorf("%.40s may be seconds or the nanoseconds of a time.Duration: send a task.Duration, or seconds with a decimal point", value)
 	case secondsPattern.Match(value):
 		add(string(value), time.Second)
 	case parts != nil && !strings.HasSuffix(text, "P") && !strings.HasSuffix(text, "T"):

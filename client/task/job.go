@@ -71,8 +71,8 @@ func (j *Job[R]) Ref() client.JobRef {
 // Wait waits until the job has ended, through all its retries, and returns its result. If ctx ends first, the job goes on.
 // Fields of the result that R lacks are ignored.
 //
-// Errors: a *JobError if the job is dead or cancelled; ErrNoResult, unless R is None or an interface; an error of
-// encoding/json if the result is not an R; client.ErrGroupNotFound if only other groups than the task's read its topic;
+// Errors: a *JobError if the job is dead or cancelled; ErrNoResult, unless R is None or an interface; an error if
+// the result is not an R, or is null although R cannot be nil; client.ErrGroupNotFound if only other groups than the task's read its topic;
 // those of client.Client.Wait. After a deadline, Wait takes up to 100 ms more to add why the job has not started.
 func (j *Job[R]) Wait(ctx context.Context) (R, error) {
 	var result R
@@ -99,7 +99,7 @@ func (j *Job[R]) waitInto(ctx context.Context, result *R) error {
 	case !end.HasResult:
 		return ErrNoResult
 	}
-	if err := taskjson.Decode(end.Result, result); err != nil {
+	if err := taskjson.DecodeValue(end.Result, result); err != nil {
 		return fmt.Errorf("cannot decode the result of job %s: %w", cmp.Or(end.ID, j.ID), err)
 	}
 	return nil

@@ -42,7 +42,7 @@ func Handle[A any](mux *Mux, t *Task[A, None], f func(context.Context, A) error)
 }
 
 // HandleWithResult is like Handle, for a task with a result. The result is stored if f returns nil or
-// client.ErrDuplicate. If the result cannot be encoded, or has more than client.MaxResultBytes, the job is done all the
+// client.ErrDuplicate. If the result does not survive its encoding, or has more than client.MaxResultBytes, the job is done all the
 // same, and Job.Wait returns client.ErrResultLost with the reason.
 func HandleWithResult[A, R any](mux *Mux, t *Task[A, R], f func(context.Context, A) (R, error)) {
 	switch {
@@ -73,7 +73,7 @@ func HandleWithResult[A, R any](mux *Mux, t *Task[A, R], f func(context.Context,
 			result, err = f(context.WithValue(ctx, deliveryKey{}, d), args)
 		})
 		if hasResult && (err == nil || clienthook.IsDuplicate(err)) {
-			w.storeResult(d, new(result))
+			storeResult(w, d, result)
 		}
 		return err
 	}}

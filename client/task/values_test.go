@@ -32,7 +32,7 @@ func TestDurationHasTheFormsOfPydantic(t *testing.T) {
 			t.Errorf("%s is read as %v, want %v", text, d, want)
 		}
 	}
-	for _, text := range []string{`""`, `"P"`, `"PT"`, `"P1M"`, `"5s"`, `"P300Y"`, `1e99`, `1e999999999`, `true`} {
+	for _, text := range []string{`""`, `"P"`, `"PT"`, `"P1M"`, `"5s"`, `"P300Y"`, `5000000000`, `1e99`, `1e999999999`, `true`} {
 		if d := task.Duration(0); json.Unmarshal([]byte(text), &d) == nil {
 			t.Errorf("%s is read as %v", text, d)
 		}

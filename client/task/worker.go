@@ -118,9 +118,9 @@ func (w *worker) shouldWarn(name string) bool {
 	return true
 }
 
-// storeResult attaches what a pointer points to, or the reason why it cannot be stored, to the ack of d.
-func (w *worker) storeResult(d *client.Delivery, pointer any) {
-	text, err := taskjson.Encode(pointer, "result")
+// storeResult attaches a result, or the reason why it cannot be stored, to the ack of d.
+func storeResult[R any](w *worker, d *client.Delivery, result R) {
+	text, err := taskjson.EncodeResult(result)
 	if err != nil {
 		clienthook.Of(d).DiscardResult("cannot encode the result: " + err.Error())
 	} else {

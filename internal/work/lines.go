@@ -30,6 +30,7 @@ type jobLine struct {
 	LastAttempt      bool              `json:"last_attempt,omitempty"`
 	NextIsNew        bool              `json:"next_is_new,omitempty"`
 	StepRecovery     bool              `json:"step_recovery,omitempty"`
+	SavesHandled     bool              `json:"saves_handled,omitempty"`
 	AtGroupLimit     bool              `json:"at_group_limit,omitempty"`
 	Token            uint64            `json:"token,string"`
 	Queue            int               `json:"queue"`

@@ -250,6 +250,7 @@ func (c *child) handle(ctx context.Context, l *lease) error {
 	fields := newJobLine(number, d, body)
 	if l.steps != nil {
 		fields.NextIsNew, fields.StepRecovery = l.steps.attempt.NextIsNew(), clienthook.Of(d).StepSupport().HasRecovery
+		fields.SavesHandled = fields.StepRecovery
 		_, fields.AtGroupLimit = l.steps.attempt.Tries()
 	}
 	line := encodeLine(fields)

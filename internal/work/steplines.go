@@ -36,6 +36,8 @@ type stepLine struct {
 	Kind         string   `json:"kind"`
 	Failed       []string `json:"failed"`
 
+	Save []string `json:"save"` // see saves_handled in the job line
+
 	report *report // has the fields that other types of lines have too
 }
 
@@ -81,6 +83,8 @@ type stepReply struct {
 	Order           []string `json:"order,omitempty"`
 	HasSavedFailure bool     `json:"has_saved_failure,omitempty"`
 	Stalled         bool     `json:"stalled,omitempty"`
+
+	Unsaved []string `json:"unsaved,omitempty"` // answers stepLine.Save
 }
 
 type listedStep struct {
@@ -132,8 +136,9 @@ var stepOps = map[string]stepOp{
 		a.Misfit(l.Name, l.Kind == "wait")
 		return nil
 	}},
-	"proceed": {inOrder: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, _ *stepReply) error {
-		return a.Proceed(l.Name, l.Failed)
+	"proceed": {inOrder: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, reply *stepReply) (err error) {
+		reply.Unsaved, err = a.Proceed(l.Name, l.Failed, l.Save)
+		return err
 	}},
 	"escape": {inOrder: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, _ *stepReply) error {
 		a.Escape(l.Name)

@@ -326,6 +326,79 @@ def releases_on_last_attempt(logs: bool) -> None:
     step.run("ship", note, "ship")
 
 
+class Declined(Exception):
+    def __init__(self, card: int, why: str) -> None:
+        super().__init__(f"card {card}: {why}")
+
+
+def charge(failures: int) -> None:
+    note(f"key {step.key()}")
+    if note("charge") <= failures:
+        raise Declined(7, "declined")
+
+
+@app.task(steps=True)
+def compensates_a_plain_step() -> str:
+    try:
+        step.run("charge", charge, 1)
+    except Declined as error:
+        note(f"{error}; Failed: {isinstance(error, step.Failed)}")
+        step.run("release", note, "release")
+        step.sleep("nap", SHORT)
+        return "released"
+    return "shipped"
+
+
+@app.task(steps=True)
+async def compensates_after_its_branches() -> str:
+    (error,) = await asyncio.gather(step.arun("charge", charge, 1), return_exceptions=True)
+    if isinstance(error, Declined):
+        await step.arun("release", note, "release")
+    await step.asleep("nap", SHORT)
+    return "released" if error else "shipped"
+
+
+@app.task(steps=True)
+def charges_in_a_loop() -> int:
+    for n in range(9):
+        with suppress(Declined):
+            step.run("charge", charge, 3)
+            break
+        if n:
+            step.sleep(f"back-off {n}", SHORT)
+    step.sleep("nap", SHORT)
+    return n
+
+
+@app.task(steps=True, retries=1)
+async def fails_beside_an_unrelated_branch() -> None:
+    has_failed = asyncio.Event()
+
+    async def pay() -> None:
+        try:
+            await step.arun("charge", charge, 1)
+        finally:
+            has_failed.set()
+
+    async def pack() -> None:
+        await has_failed.wait()
+        await step.arun("pack", note, "pack")
+
+    for error in filter(None, await asyncio.gather(pay(), pack(), return_exceptions=True)):
+        raise error
+
+
+@app.task(steps=True)
+def resumes_without_a_saved_failure() -> None:
+    if note("start") > 1:  # the first attempt stores what 0.10 did
+        try:
+            step.run("charge", charge, 9)
+        except Declined as error:
+            assert not isinstance(error, step.Failed)
+    step.sleep("one", SHORT)
+    step.sleep("two", SHORT)
+
+
 @app.task(retries=0, step_retries=1)
 def saves_a_failure() -> None:
     try:

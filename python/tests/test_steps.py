@@ -96,7 +96,7 @@ def test_retries_apply_to_each_step(world):
     assert [seen[name] for name in ("b last=False", "c last=False", "c last=True")] == [1, 1, 1]
 
 
-def test_a_step_whose_function_raises_saves_nothing_and_frees_its_name(world):
+def test_a_step_whose_function_raises_can_be_called_again(world):
     assert world.finish(tasks.tries_again_at_once.send()) == 1
 
 
@@ -225,12 +225,30 @@ def test_a_signal_of_another_type_fails_the_step(world):
     assert "the signal does not fit its type" in world.death(job).error
 
 
-@pytest.mark.filterwarnings("ignore:.*not saved")
 @pytest.mark.parametrize("logs", [False, True])
-def test_steps_after_an_unsaved_failure_give_it_no_new_retries(world, logs):
+def test_steps_after_a_failure_give_the_job_no_new_retries(world, logs):
     job = tasks.releases_on_last_attempt.send(logs)
-    assert '"charge" failed and "release" followed: resume the job with dlq retry --from-step' in world.death(job).error
-    assert [events(job.id)[name] for name in ("charge", "release", "ship")] == [3, 1, 0]
+    assert " followed: resume the job with dlq retry --from-step" in world.death(job).error
+    assert [events(job.id)[name] for name in ("charge", "ship")] == [1 if logs else 3, 0]
+
+
+def test_a_compensated_plain_step_never_runs_again_and_the_same_except_catches_its_replay(world):
+    for task in tasks.compensates_after_its_branches, tasks.compensates_a_plain_step:
+        assert world.finish(job := task.send()) == "released"
+        assert [events(job.id)[name] for name in ("charge", "release")] == [1, 1]
+    assert [events(job.id)[f"card 7: declined; Failed: {is_replay}"] for is_replay in (False, True)] == [1, 1]
+
+
+def test_a_loop_can_call_a_failed_step_again_with_the_same_key(world):
+    assert world.finish(job := tasks.charges_in_a_loop.send()) == 3
+    assert [count for event, count in events(job.id).items() if event.startswith("key")] == [4]
+
+
+@pytest.mark.filterwarnings("ignore:.*not saved")
+@pytest.mark.parametrize("task", [tasks.fails_beside_an_unrelated_branch, tasks.resumes_without_a_saved_failure])
+def test_neither_an_unrelated_branch_nor_a_replayed_step_saves_a_failure(world, task):
+    world.finish(job := task.send())
+    assert events(job.id)["charge"] == 2
 
 
 def test_only_the_last_try_raises_and_every_replay_raises_the_same(world):

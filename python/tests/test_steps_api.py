@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import functools
 import uuid
-from dataclasses import dataclass
+from dataclasses import astuple, dataclass, make_dataclass
 from decimal import Decimal
 from typing import TYPE_CHECKING
 
@@ -130,28 +130,43 @@ def test_an_async_test_runs_steps_and_a_signal_drains_an_eager_queue():
     assert asyncio.run(test()) == ("done", 7)
 
 
-def test_inline_warns_once_of_an_unsaved_failure_and_of_a_renamed_field():
+def test_inline_warns_of_a_step_that_follows_a_cancelled_one():
     app = leasemq.App()
 
-    @dataclass
-    class Renamed:
-        amount: int = 0
+    @app.task(steps=True)
+    async def job() -> None:
+        with contextlib.suppress(asyncio.TimeoutError):
+            await asyncio.wait_for(step.arun("slow", asyncio.Event().wait), 0.05)
+        await step.arun("next", int)
 
-    kinds = [Renamed, Till]
+    with inline(app), pytest.warns(RuntimeWarning, match="'next' follows 'slow'; use step.options"):
+        job.send().wait()
+
+
+@pytest.mark.parametrize(
+    ("fields", "fits"), [(["price", "tax", "note"], True), (["price"], True), (["cents", "tax"], False)]
+)
+def test_a_saved_value_fits_only_if_fields_were_only_added_or_only_removed(fields, fits):
+    app = leasemq.App()
+    kinds = [make_dataclass("Item", [(name, int, 0) for name in names]) for names in (["price", "tax"], fields)]
+    charged = []
 
     @app.task(steps=True)
     def job() -> None:
-        with contextlib.suppress(ZeroDivisionError):
-            step.run("divide", divmod, 1, 0)
-        step.run("till", kinds.pop(), 500)
-        step.sleep("nap", "1d")
+        def quote():
+            return [kinds[0](500)]
 
-    with inline(app) as queue, pytest.warns(RuntimeWarning) as caught:
-        job.send()
+        quote.__annotations__["return"] = list[kinds[0]]
+        item = step.run("quote", quote)[0]
+        del kinds[:-1]
+        step.sleep("nap", "1d")
+        charged.append(astuple(item)[0])
+
+    with inline(app, raise_errors=False) as queue:
+        sent = job.send()
         queue.drain(delayed=True)
-    unsaved, renamed = (str(warning.message) for warning in caught if warning.category is RuntimeWarning)
-    assert "'till' follows 'divide'; use step.options" in unsaved
-    assert "step 'till' has the field 'cents'" in renamed
+        assert sent.status().state == ("done" if fits else "retrying")
+    assert charged == [500] * fits
 
 
 TYPED = """

@@ -32,6 +32,7 @@ from typing_extensions import TypedDict
 import leasemq
 from leasemq import step
 from leasemq._schema import Schemas
+from leasemq._stepvalues import codec_of_type
 from leasemq.testing import inline
 
 NOW = datetime(2026, 12, 27, 1, 30, tzinfo=timezone.utc)
@@ -384,7 +385,7 @@ def test_a_field_of_a_dataclass_must_not_fall_back_to_its_default():
 
 def test_the_fields_of_a_subclass_are_checked():
     hidden = pydantic.create_model("Hidden", __base__=User, name=(pydantic.SecretStr, SECRET))
-    with pytest.warns(RuntimeWarning, match=r"result\.name: .* asterisks"):
+    with pytest.raises(leasemq.NoResult, match=r"result\.name: .* asterisks"):
         as_result(User, hidden())
 
 
@@ -429,34 +430,44 @@ def test_a_result_that_does_not_fit_is_stored_for_its_waiter_to_convert(annotati
 
 @pytest.mark.parametrize("carry", [as_result, as_step_value])
 @pytest.mark.parametrize(
-    ("annotation", "value", "received", "says"),
+    ("annotation", "value", "says"),
     [
-        (str, b"abc", "YWJj", "result: .* base64 text"),
-        (list[str], [bytearray(b"abc")], ["YWJj"], "result.0: .* base64 text"),
-        (dict[str, int], {b"abc": 1}, {"YWJj": 1}, "a key of result: .* base64 text"),
-        (User, {"name": b"abc"}, User(name="YWJj"), "result.name: .* base64 text"),
-        (Output, Output(b"abc"), Output("YWJj"), "result.text: .* base64 text"),
-        (Binary, {"data": b"abc"}, Binary(data=b"YWJj"), "result.data: .* base64 text"),
-        (str, SECRET, "**********", "result: .* asterisks"),
-        (Output, Output(SECRET), Output("**********"), "result.text: .* asterisks"),
-        (bytes, "YWJj", b"abc", "result: .* is read as base64"),
+        (str, b"abc", "result: .* base64 text"),
+        (list[str], [bytearray(b"abc")], "result.0: .* base64 text"),
+        (dict[str, int], {b"abc": 1}, "a key of result: .* base64 text"),
+        (User, {"name": b"abc"}, "result.name: .* base64 text"),
+        (Output, Output(b"abc"), "result.text: .* base64 text"),
+        (Binary, {"data": b"abc"}, "result.data: .* base64 text"),
+        (str, SECRET, "result: .* asterisks"),
+        (Output, Output(SECRET), "result.text: .* asterisks"),
+        (bytes, "YWJj", "result: .* be read as base64"),
     ],
 )
-def test_a_garbled_result_that_does_not_fit_arrives_with_a_warning(carry, annotation, value, received, says):
-    with pytest.warns(RuntimeWarning, match=says):
-        assert carry(annotation, value) == received
+def test_a_garbled_result_that_does_not_fit_is_refused(carry, annotation, value, says):
+    with pytest.raises(leasemq.Error, match=says):
+        carry(annotation, value)
 
 
-def test_a_field_that_only_its_factory_sets_arrives_with_one_warning_per_task():
+def test_the_nanoseconds_of_a_go_duration_are_not_read_as_seconds():
+    def decode(annotation, text):
+        return codec_of_type(annotation).decode_result(text)
+
+    with pytest.raises(ValueError, match=r"result\.waits\.0: .* task\.Duration"):
+        decode(pydantic.create_model("Plan", waits=list[timedelta | None]), b'{"waits":[5000000000]}')
+    assert decode(list[timedelta], b'[90, 2592000.0, "PT5S"]') == [timedelta(seconds=s) for s in (90, 2592000, 5)]
+    assert decode(tuple[int, timedelta], b"[5000000000, 1]") == (5000000000, timedelta(seconds=1))
+    from_go = Annotated[timedelta, pydantic.BeforeValidator(lambda ns: ns / 1e9)]
+    assert decode(from_go, b"5000000000") == timedelta(seconds=5)
+
+
+def test_a_field_that_only_its_factory_sets_is_refused():
     @dataclass
     class Receipt:
         cents: int
         at: datetime = dataclasses.field(init=False, default_factory=datetime.now)
 
-    app, task = returning(Receipt, lambda _: Receipt(7))
-    with inline(app), pytest.warns(RuntimeWarning, match=r"result\.at gets a new value") as warned:
-        assert [task.send().wait().cents for _ in range(2)] == [7, 7]
-    assert len(warned) == 1
+    with pytest.raises(leasemq.NoResult, match=r"result\.at would get a new value"):
+        as_result(Receipt, Receipt(7))
 
 
 @dataclass
@@ -474,7 +485,7 @@ class Listing:
 @pytest.mark.parametrize("carry", [as_result, as_step_value])
 @pytest.mark.parametrize("path", ["result.rows", "result.trace.rows"])
 def test_a_factory_must_not_replace_what_the_code_has_filled_in(carry, path):
-    with pytest.warns(RuntimeWarning, match=r"result\.trace gets a new value"):
+    with pytest.raises(leasemq.Error, match=r"result\.trace would get a new value"):
         carry(Listing, listing := Listing())
     (listing.trace if "trace" in path else listing).rows.append("a row")
     with pytest.raises(leasemq.Error, match=path):

@@ -97,17 +97,6 @@ func Decode(text []byte, result any) error {
 	return nil
 }
 
-// UnknownField returns an error that names a field of text which a T ignores, or nil. text must decode as a T.
-func UnknownField[T any](text []byte) error {
-	if !bytes.Contains(text, []byte("{")) {
-		return nil
-	}
-	d := json.NewDecoder(bytes.NewReader(text))
-	d.UseNumber()
-	d.DisallowUnknownFields()
-	return d.Decode(new(T))
-}
-
 // maxPooledBytes keeps large buffers out of the pools.
 const maxPooledBytes = 64 << 10
 

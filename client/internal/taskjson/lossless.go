@@ -2,8 +2,6 @@ package taskjson
 
 import (
 	"bytes"
-	"encoding"
-	"encoding/json"
 	"fmt"
 	"iter"
 	"reflect"
@@ -14,8 +12,7 @@ import (
 // UndecodableField returns the path and the type of a field of t that is an interface with methods. The type is nil if
 // there is no such field.
 func UndecodableField(t reflect.Type, path string, seen map[reflect.Type]bool) (string, reflect.Type) {
-	p := reflect.PointerTo(t)
-	if seen[t] || p.Implements(reflect.TypeFor[json.Unmarshaler]()) || p.Implements(reflect.TypeFor[encoding.TextUnmarshaler]()) {
+	if seen[t] || decodesItself(t) {
 		return "", nil
 	}
 	seen[t] = true

@@ -62,6 +62,7 @@ type Attempt struct {
 	waiting       map[string]protocol.StepKind
 	numSuspending int
 	failures      failures
+	plain         plainFailures
 	branches      branches
 	// firstNewCall is the lowest number in branches.calls of a step that has reset the job's failures, or noCall.
 	firstNewCall int
@@ -207,7 +208,11 @@ func (a *Attempt) enter(name string, kind protocol.StepKind, despitePause bool) 
 		return nil, a.Decline(fmt.Errorf("step %q was saved as a %s, but is now a %s", name, s.Kind, kind))
 	case s == nil && full:
 		return nil, a.Reject("step %q: %s", name, protocol.JobIsFull)
-	case hasHandled:
+	}
+	if _, err := a.saveFollowed(name, s == nil); err != nil {
+		return nil, err
+	}
+	if hasHandled {
 		if err := a.handleFailures(name, s == nil); err != nil {
 			return nil, err
 		}

@@ -36,6 +36,7 @@ type branches struct {
 	numPassed int             // the first steps of failures.order, for which no failure has to wait anymore
 
 	numBusy, numCancellable int       // the steps in progress, and those of them that the job's code can cancel
+	numInBranches           int       // those of them outside the handler's goroutine
 	busyAt                  time.Time // when a step last ended
 	progressAt              time.Time // the same, but without replays that no failure has waited for
 
@@ -67,18 +68,19 @@ type barrier struct{ numWaiting, openings int }
 // Call is one call of a step by a Go handler.
 type Call struct {
 	*Attempt
-	stepCtx                      context.Context
-	name                         string
-	isNew, isCancellable, isBusy bool
+	stepCtx                                context.Context
+	name                                   string
+	isNew, isCancellable, isBusy, inBranch bool
 }
 
 // BeginCall waits until a step may begin. ctx is the step's context, and inBranch says that the goroutine is not the
 // handler's. Unless BeginCall returns an error, the caller must call End.
 func (a *Attempt) BeginCall(ctx context.Context, name string, inBranch bool) (*Call, error) {
-	c, b := &Call{Attempt: a, stepCtx: ctx, name: name, isCancellable: inBranch && ctx.Done() != a.ctx.Done()}, &a.branches
+	c, b := &Call{Attempt: a, stepCtx: ctx, name: name, inBranch: inBranch, isCancellable: inBranch && ctx.Done() != a.ctx.Done()}, &a.branches
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	b.noteCall(name)
+	a.plain.noteCall(name, inBranch)
 	if b.numReplaying > 0 {
 		a.changed.Broadcast()
 	}
@@ -215,6 +217,12 @@ func (c *Call) Save(name string, value []byte, ran time.Duration) ([]byte, error
 	return stored, err
 }
 
+// Fail is Attempt.Fail for this step. A function that the job's code has cancelled, as an errgroup does, has no failure to save.
+func (c *Call) Fail(name string, try FailedTry) error {
+	try.inBranch, try.wasCancelled = c.inBranch, c.stepCtx.Err() == context.Canceled
+	return c.Attempt.Fail(name, try)
+}
+
 // End notes that the step returns to the job's code.
 func (c *Call) End() {
 	c.mu.Lock()
@@ -239,6 +247,9 @@ func (c *Call) setBusy(isBusy bool) {
 	}
 	if b.numBusy += change; c.isCancellable {
 		b.numCancellable += change
+	}
+	if c.inBranch {
+		b.numInBranches += change
 	}
 	if b.numBusy == 0 {
 		c.changed.Broadcast()

@@ -22,7 +22,7 @@ import (
 type failureKind uint8
 
 const (
-	unsavedRun   failureKind = iota // the function runs again in the next attempt
+	unsavedRun   failureKind = iota // the function runs again in the next attempt, unless it isSaved
 	finalRun                        // the last try of a step that saves its failure
 	deadChildren                    // a retry of the job retries them
 	goneChildren                    // a child is cancelled or dropped, or is done without a result
@@ -39,6 +39,7 @@ type failure struct {
 	escaped bool                  // see Attempt.Escape
 	seen    bool                  // the code has begun a step since, perhaps only to replay it in another branch
 	handled bool
+	isSaved bool             // the failure of a function is replayed, or a later step has saved it
 	nextAt  int              // if handled: the index in failures.begun of the step that followed
 	child   client.MessageID // a dead child that a mere retry cannot resume
 	signal  string           // of a wait that has timed out
@@ -144,7 +145,7 @@ func (fs *failures) find(step string) *failure {
 }
 
 func (fs *failures) hasUnsaved() bool {
-	return slices.ContainsFunc(fs.all, func(f *failure) bool { return f.kind == unsavedRun })
+	return slices.ContainsFunc(fs.all, func(f *failure) bool { return f.kind == unsavedRun && !f.isSaved })
 }
 
 func (fs *failures) noteBegun(step string) {
@@ -179,18 +180,27 @@ func (a *Attempt) Escape(name string) {
 }
 
 // Proceed reports that the job's code begins the step next after it has seen the failures of the given steps; see
-// Options.ReportsFailures.
-func (a *Attempt) Proceed(next string, failed []string) error {
+// Options.ReportsFailures. It saves the failures of the plain steps in save, except for those that it returns.
+func (a *Attempt) Proceed(next string, failed, save []string) (unsaved []string, err error) {
 	a.entering.Lock()
 	defer a.entering.Unlock()
+	if err := a.load(); err != nil {
+		return nil, err
+	}
 	a.mu.Lock()
+	for _, name := range save {
+		a.plain.follow(name, next)
+	}
 	for _, name := range failed {
 		f := a.failures.find(name)
 		f.seen, f.numEarlierCalls = true, min(f.numEarlierCalls, len(a.branches.calls))
 	}
 	isNew := a.saved[next] == nil && a.replayed[next] == nil
 	a.mu.Unlock()
-	return a.handleFailures(next, isNew)
+	if unsaved, err = a.saveFollowed(next, isNew); err != nil {
+		return nil, err
+	}
+	return unsaved, a.handleFailures(next, isNew)
 }
 
 // handleFailures makes failures final, because the job's code begins the step next, or has succeeded if that is empty. If an
@@ -212,7 +222,7 @@ func (a *Attempt) handleFailures(next string, isNew bool) error {
 	for _, f := range handled {
 		if f.kind != unsavedRun {
 			changes = append(changes, f.changes...)
-		} else if next != "" {
+		} else if next != "" && !f.isSaved {
 			a.Warn("a job has continued after the failure of a step that is not saved, so that step can run again",
 				"failed_step", f.step, "next_step", next, "hint", "give the step its own retries and timeout: "+
 					"step.options(...).run or step_retries in Python, step.Try or task.StepRetries in Go")
@@ -234,7 +244,7 @@ func (f *failure) causes(outcome error, isStopped bool) bool {
 	if f.err != nil && errors.Is(outcome, f.err) {
 		return true
 	}
-	return !isStopped && (f.escaped || f.kind == unsavedRun && strings.HasSuffix(outcome.Error(), ": "+f.err.Error())) // wrapped with %v
+	return !isStopped && (f.escaped || f.usesJobsRetries() && f.err != nil && strings.HasSuffix(outcome.Error(), ": "+f.err.Error())) // wrapped with %v
 }
 
 // conclude stores what the failures mean for later attempts, and returns the outcome with advice for the operator.
@@ -255,7 +265,7 @@ func (a *Attempt) conclude(outcome error, isStopped bool) error {
 
 	// The steps that react to a failure give it no new retries. An earlier or a parallel step does, because the job's
 	// failures may have been those of that step.
-	if cause.escaped && cause.kind == unsavedRun && !isDead && !hasAdvanced {
+	if cause.escaped && cause.usesJobsRetries() && !isDead && !hasAdvanced {
 		if cause.wasLastTry {
 			a.d.LimitRetries(0)
 		} else if a.d.Failures > 0 {
@@ -302,6 +312,8 @@ func (a *Attempt) lastChanges(isDead, isUncaught bool) (changes []plumbing.StepC
 	}
 	return changes
 }
+
+func (f *failure) usesJobsRetries() bool { return f.kind == unsavedRun || f.isSaved }
 
 func (f *failure) isUnstored() bool { return f.kind == finalRun && f.changes != nil }
 

@@ -76,7 +76,7 @@ func (a *Attempt) resultOf(s *savedStep) ([]byte, error) {
 	if s.State != protocol.StepClosed {
 		return s.Value, nil
 	}
-	a.failures.add(&failure{step: s.Name, kind: finalRun})
+	a.failures.add(&failure{step: s.Name, kind: finalRun, isSaved: true, numEarlierCalls: len(a.branches.calls)})
 	return nil, &RunError{s.Key, string(s.Value)}
 }
 
@@ -122,6 +122,8 @@ type FailedTry struct {
 	SavesFailure bool
 	Retries      *int
 	HadNoTime    bool // its deadline had passed before it began, so it was not a try
+
+	inBranch, wasCancelled bool
 }
 
 // ErrRetrying is matched by the outcome of an attempt in which a step with SavesFailure has failed, and has a retry left.
@@ -131,7 +133,7 @@ type retryingError struct{ error }
 
 func (e *retryingError) Unwrap() []error { return []error{e.error, ErrRetrying} }
 
-// Fail ends a step whose function has failed. Without SavesFailure, it returns nil, and the name can be used again.
+// Fail ends a step whose function has failed. Without SavesFailure, it returns nil, and a later step may save the failure.
 // Otherwise it returns a *RunError after the last try, and pauses the attempt after any other.
 func (a *Attempt) Fail(name string, try FailedTry) error {
 	f := &failure{step: name, kind: unsavedRun, err: try.Err, wasLastTry: isRejection(try.Err) || a.IsLastTry(try.Retries)}
@@ -151,6 +153,9 @@ func (a *Attempt) Fail(name string, try FailedTry) error {
 	}
 	switch a.failures.add(f); {
 	case !try.SavesFailure:
+		if !try.wasCancelled && a.ctx.Err() == nil && clienthook.Of(a.d).StepSupport().HasRecovery {
+			a.notePlainFailure(f, try.inBranch)
+		}
 		return nil
 	case f.wasLastTry:
 		f.kind, f.err, f.changes[0].Op = finalRun, nil, protocol.SaveFailure

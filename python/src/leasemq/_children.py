@@ -151,7 +151,7 @@ def outcome_of(steps: Steps, name: str, key: str, child: TaskMessage[Any], ended
     what = f"step {name!r}: the child {key!r}" if key else f"step {name!r}: the job of {task}"
     if ended["state"] == "done":
         try:
-            return decode_saved(task.codec, data_of(ended), steps, name)
+            return decode_saved(task.codec, data_of(ended))
         except Exception as error:  # the application's validators can raise anything
             if ended.get("data") or ended.get("data_base64"):
                 why = f"the result of the job {id} of step {name!r} does not fit {task}: {error}"

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import json
 import sys
 import typing
-from collections.abc import Callable, Generator, Iterable, Mapping
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from functools import partial, wraps
 from itertools import repeat
 from types import NoneType, UnionType
@@ -59,25 +60,24 @@ class Codec:
                 arguments[name] = (item for item in arguments[name])
         return arguments
 
-    def encode_result(self, result: object, warn: Callable[[str, str], None] | None = None) -> bytes:
-        """Refuses a result that fits its annotation but would change its meaning.
+    def encode_result(self, result: object) -> bytes:
+        """Refuses a result that would change its meaning.
 
         The work is done, so any other result is stored. Its waiter converts it, or gets an error from decode_result.
         Any and object promise no type, so the parts of a result that they annotate are not checked.
-        ``warn`` gets a problem and its details if the result is stored although a part of it is garbled or replaced.
         """
         fields = self._result
         given = fields.read_iterators({"result": result})
         in_base64: list[object] = []
         data = fields.write(fields.encode(given, in_base64.append))
-        warnings: list[str] = []
+        losses: list[str] = []
         if in_base64 or fields.can_change(data):
-            self._check_result(given, data, warnings)
-        if warnings and warn:
-            warn("a value arrives changed", warnings[0])
+            self._check_result(given, data, losses)
+        if losses:
+            raise TypeError(losses[0])
         return data.removeprefix(b'{"result":').removesuffix(b"}")
 
-    def _check_result(self, given: dict[str, Any], data: bytes, warnings: list[str]) -> None:
+    def _check_result(self, given: dict[str, Any], data: bytes, losses: list[str]) -> None:
         fields = self._result
         checked = decoded = None
         with contextlib.suppress(Exception):  # the application's validators can raise anything
@@ -92,16 +92,23 @@ class Codec:
                 raise
             return
         if checked is None:
-            warnings += fields.find_garbled(given, received)
+            losses += fields.find_garbled(given, received)
         else:
-            fields.compare(given, checked, received, data, warnings)
+            fields.compare(given, checked, received, data, losses)
 
     def decode_result(self, data: bytes) -> Any:
         return self._result.decode(b'{"result":%b}' % data)["result"]
 
-    def unknown_field(self, data: bytes) -> str:
-        """Returns the path of a field that decode_result ignores, or ""."""
-        return self._result.unknown_field(b'{"result":%b}' % data) if b"{" in data else ""
+    def refuse_renamed_field(self, data: bytes) -> None:
+        """Raises ValueError if decode_result has both ignored a field and given another one its default."""
+        fields = self._result
+        if b"{" not in data or not (unknown := fields.unknown_field(data := b'{"result":%b}' % data)):
+            return
+        again = fields.encode(fields.read_iterators(fields.decode(data, Items)))
+        if added := next(_added_keys(json.loads(data)["result"], again["result"], ""), None):
+            raise ValueError(
+                f"it has the unknown field {unknown!r} and lacks {added!r}: if the field was renamed, keep the old name"
+            )
 
 
 class _Fields:
@@ -207,40 +214,40 @@ class _Fields:
         return data, self.read_iterators(self.decode(data, Items))
 
     def find_garbled(self, given: dict[str, Any], received: dict[str, Any]) -> Iterable[str]:
-        """Yields warnings for values that do not fit their annotations, and that the receiver is meant to convert."""
+        """Yields losses for values that do not fit their annotations, and that the receiver is meant to convert."""
         for name, value in given.items():
             for change in find_changes(self._places[name], value, received.get(name)):
-                if change.warning or change.is_garbled:
-                    yield change.warning or str(change.error)
+                if change.loss or change.is_garbled:
+                    yield change.loss or str(change.error)
 
     def compare(
-        self, given: dict[str, Any], checked: dict[str, Any], received: dict[str, Any], data: bytes, warnings: list[str]
+        self, given: dict[str, Any], checked: dict[str, Any], received: dict[str, Any], data: bytes, losses: list[str]
     ) -> None:
-        """Raises TypeError or ValueError if a value has changed on its way, or only adds to ``warnings``.
+        """Raises TypeError or ValueError if a value has changed on its way, or only adds to ``losses``.
 
         ``checked`` is what check has returned.
         """
         for name, value in given.items():
-            error = self._refusal(name, checked[name], received, data, warnings) if name in checked else None
+            error = self._refusal(name, checked[name], received, data, losses) if name in checked else None
             # A serializer can undo a validator, as in Base64Bytes, so the value may arrive as it was given.
-            if error and (not self._may_arrive_as_given or self._refusal(name, value, received, data, warnings)):
+            if error and (not self._may_arrive_as_given or self._refusal(name, value, received, data, losses)):
                 raise error
             # The first validation, here or at the receiver, can choose the wrong member of a union too.
             for change in find_changes(self._places[name], value, checked.get(name, received.get(name))):
-                if change.warning:
-                    warnings.append(change.warning)
+                if change.loss:
+                    losses.append(change.loss)
                 if change.error and not (name in checked and change.path.is_in_validator()):
                     raise change.error
 
     def _refusal(
-        self, name: str, sent: object, received: dict[str, Any], data: bytes, warnings: list[str]
+        self, name: str, sent: object, received: dict[str, Any], data: bytes, losses: list[str]
     ) -> Exception | None:
         place = self._places[name]
         changes = list(find_changes(place, sent, received.get(name), exact=not self._is_result))
         if errors := [change.error for change in changes if change.error]:
             return errors[0]
-        warnings += [change.warning for change in changes if change.warning]
-        changes = [change for change in changes if not change.warning]
+        losses += [change.loss for change in changes if change.loss]
+        changes = [change for change in changes if not change.loss]
         # A serializer may lose precision on purpose. Its output then stays the same in a second pass.
         if not changes or self.encode({name: sent}) == self.encode({name: received.get(name)}):
             return None
@@ -276,6 +283,16 @@ def _new_adapter(fields: dict[str, Any], config: pydantic.ConfigDict) -> pydanti
         problem = error.message.partition(". Set `arbitrary_types_allowed")[0]
         raise TypeError(f"an annotation has no JSON form: {problem}") from None
     return adapter
+
+
+def _added_keys(saved: object, again: object, prefix: str) -> Iterator[str]:
+    """Yields the paths that only the second of two JSON values has."""
+    if isinstance(saved, dict) and isinstance(again, dict):
+        for key, value in again.items():
+            yield from _added_keys(saved[key], value, f"{prefix}{key}.") if key in saved else [prefix + key]
+    elif isinstance(saved, list) and isinstance(again, list):
+        for i, (old, new) in enumerate(zip(saved, again, strict=False)):
+            yield from _added_keys(old, new, f"{prefix}{i}.")
 
 
 def _is_optional(annotation: object) -> bool:

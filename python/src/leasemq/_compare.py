@@ -57,8 +57,8 @@ class Change(NamedTuple):
     error: Exception | None = None
     may_be_normalized: bool = False
     is_garbled: bool = False
-    warning: str = ""
-    """Describes a change with which a result is still delivered."""
+    loss: str = ""
+    """Describes a change that refuses a result even if it does not fit its annotation."""
 
 
 def find_changes(path: Place, sent: Any, received: Any, exact: bool = False) -> Iterator[Change]:
@@ -82,7 +82,7 @@ def find_changes(path: Place, sent: Any, received: Any, exact: bool = False) -> 
     is_garbled = path.in_result and _is_garbled(path, sent, received)
     if is_garbled and not _fits(path, sent):
         kind = type(sent).__name__
-        yield Change(path, warning=f"{path}: the {kind} value does not fit its type, and {_describe_garbling(sent)}")
+        yield Change(path, loss=f"{path}: the {kind} value does not fit its type, and {_describe_garbling(sent)}")
     elif error := _loss_of(path, sent, received):
         yield Change(path, error, is_garbled=is_garbled)
     elif type(sent) is not type(received) and (
@@ -114,7 +114,7 @@ def find_generated(path: Place, first: object, second: object) -> set[str]:
         if path.in_result or change.path.is_in_iterable()
         # Otherwise a default_factory has replaced a field that cannot be read back.
         if change.may_be_normalized
-        or change.warning
+        or change.loss
         or any(hasattr(owner, "__post_init__") for owner in change.path.owners())
     }
 
@@ -131,9 +131,9 @@ def _compare_fields(path: Place, sent: Any, received: Any, exact: bool) -> Itera
             renewed = _find_renewed(field, record, name) if path.in_result else set()
             for change in find_changes(field, old[name], new[name], exact):
                 if renewed and str(change.path) in renewed:
-                    change = Change(field, warning=f"{field} gets a new value whenever it is read; remove init=False")
+                    change = Change(field, loss=f"{field} would get a new value when it is read; remove init=False")
                 elif change.is_garbled and isinstance(sent, dict):  # it does not fit, but is meant to be converted
-                    change = Change(change.path, warning=str(change.error))
+                    change = Change(change.path, loss=str(change.error))
                 yield change._replace(may_be_normalized=False) if _may_be_unread(path, record, name) else change
             # Another type is usually harmless, but not if a default, such as None, has replaced the value.
             has_other_type = type(sent) is type(received) and type(old[name]) is not type(new[name])
@@ -244,8 +244,8 @@ def _fits(path: Place, sent: object) -> bool:
 
 def _describe_garbling(sent: object) -> str:
     if isinstance(sent, _SECRETS):
-        return "arrives as asterisks"
-    return "is read as base64; encode it" if isinstance(sent, str) else "arrives as base64 text; decode it"
+        return "would arrive as asterisks"
+    return "would be read as base64" if isinstance(sent, str) else "would arrive as base64 text"
 
 
 def _is_rewritten(path: Place, sent: object, received: object) -> bool:

@@ -208,8 +208,8 @@ class Definition:
         """Reports whether None is stored as a result. An optional result must differ from one that has expired."""
         return self.codec.has_optional_result
 
-    def encode_result(self, result: object, warn: Callable[[str, str], None] | None = None) -> bytes:
-        return self.codec.encode_result(result, warn)
+    def encode_result(self, result: object) -> bytes:
+        return self.codec.encode_result(result)
 
     def name_error(self, error: BaseException) -> str:
         """Returns the start of the stored error of an attempt, or "" for the usual one."""

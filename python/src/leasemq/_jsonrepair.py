@@ -2,7 +2,7 @@
 
 pydantic writes a field under its serialization alias, but reads it only under its validation alias. It also reads every
 number with a fraction as a float, even for a Decimal. And it writes a dataclass's field with init=False, but refuses to
-read it.
+read it. Finally, it takes the nanoseconds of Go's time.Duration for seconds, which cannot be repaired and is refused.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
+from contextlib import suppress
 from decimal import Decimal
 from typing import Any, NamedTuple
 
@@ -17,6 +18,10 @@ from ._schema import ANY, Schema, Schemas, fields_of, of_item
 
 # A float keeps 15 digits, and exponents of two digits. A match within a string only costs time.
 _MAYBE_INEXACT = re.compile(rb"\d[\d.]{15}|\d[eE][-+]?\d{3}")
+# As nanoseconds this is a millisecond, and as seconds more than 11 days.
+_MIN_AMBIGUOUS_DURATION = 1_000_000
+_MAYBE_AMBIGUOUS = re.compile(rb"\d{7}")
+_READERS_OF_JSON = ("function-before", "function-wrap", "function-plain")
 
 
 class _Number(str):
@@ -41,6 +46,7 @@ class JsonRepair:
                 if inner["type"] in ("model-fields", "dataclass-args", "typed-dict") and id(inner) not in self._fields:
                     self._fields[id(inner)] = _fields_by_key(inner, part.get("config", {}))
         self._has_decimals = any(part["type"] == "decimal" for part in parts)
+        self._has_durations = any(part["type"] == "timedelta" for part in parts)
         self.has_unreadable_keys = any(
             field.is_derived or field.written_as not in field.read_as
             for fields in self._fields.values()
@@ -48,7 +54,10 @@ class JsonRepair:
         )
 
     def __call__(self, data: bytes) -> bytes:
-        """Raises ValueError for a number that would be rounded."""
+        """Raises ValueError for a number that would be rounded, or whose unit is unknown."""
+        if self._has_durations and _MAYBE_AMBIGUOUS.search(data):
+            with suppress(json.JSONDecodeError, UnicodeDecodeError, RecursionError):  # pydantic reports it
+                self._check_durations(json.loads(data), [self._schemas.root], "")
         if not self.has_unreadable_keys and not (self._has_decimals and _MAYBE_INEXACT.search(data)):
             return data
         try:
@@ -56,6 +65,29 @@ class JsonRepair:
         except (ValueError, RecursionError):
             return data  # pydantic reports it
         return json.dumps(self._repair(value, [self._schemas.root], "")).encode()
+
+    def _check_durations(self, value: object, schemas: list[Schema], path: str) -> None:
+        if not isinstance(value, dict | list) and not (type(value) is int and abs(value) >= _MIN_AMBIGUOUS_DURATION):
+            return
+        layers: dict[int, Schema] = {}
+        schemas = self._schemas.alternatives(schemas, layers)
+        if any(layer["type"] in _READERS_OF_JSON for layer in layers.values()):
+            return  # the application knows the unit
+        if isinstance(value, dict):
+            models = [self._fields[id(schema)] for schema in schemas if id(schema) in self._fields]
+            for key, member in value.items():
+                inner = [model[key].schema for model in models if key in model] + _of_any_key(schemas)
+                self._check_durations(member, inner, f"{path}{key}.")
+        elif isinstance(value, list):
+            for i, item in enumerate(value):
+                self._check_durations(item, of_item(schemas, i), f"{path}{i}.")
+        elif "timedelta" in (types := {schema["type"] for schema in schemas}) and not (
+            types & {"int", "float", "any"} or any("serialization" in layer for layer in layers.values())
+        ):
+            raise ValueError(
+                f"{path[:-1]}: the integer may be seconds or Go's nanoseconds; send a task.Duration from Go, or"
+                " seconds with a decimal point"
+            )
 
     def _repair(self, value: object, schemas: list[Schema], path: str) -> object:
         if not isinstance(value, dict | list | _Number):
@@ -74,9 +106,7 @@ class JsonRepair:
 
     def _repair_object(self, members: dict[str, object], schemas: list[Schema], path: str) -> dict[str, object]:
         models = [self._fields[id(schema)] for schema in schemas if id(schema) in self._fields]
-        of_any_key = [
-            s.get("values_schema", ANY) for s in schemas if "keys_schema" in s or s["type"] in ("dict", "any")
-        ]
+        of_any_key = _of_any_key(schemas)
         repaired = {}
         for key, value in members.items():
             fields = [model[key] for model in models if key in model]
@@ -86,6 +116,10 @@ class JsonRepair:
                 key = next((name for name in fields[0].read_as[:1] if name not in members), key)
             repaired[key] = self._repair(value, [field.schema for field in fields] + of_any_key, f"{path}{key}.")
         return repaired
+
+
+def _of_any_key(schemas: list[Schema]) -> list[Schema]:
+    return [s.get("values_schema", ANY) for s in schemas if "keys_schema" in s or s["type"] in ("dict", "any")]
 
 
 def _fields_by_key(schema: Schema, config: Mapping[str, Any]) -> dict[str, _Field]:

@@ -11,6 +11,7 @@ import hashlib
 import itertools
 import math
 import queue
+import sys
 import threading
 import uuid
 from collections import deque
@@ -22,6 +23,7 @@ from typing import Any, Protocol, TypeAlias, TypeVar
 
 from ._busysteps import BusySteps
 from ._errors import Duplicate, Error, Reject
+from ._handled import PlainFailures
 
 _T = TypeVar("_T")
 
@@ -76,9 +78,6 @@ _STOPS: dict[str, type[BaseException]] = {
 
 
 class StepChannel(Protocol):
-    def warn_once(self, task: str, problem: str, details: str) -> None:
-        """Reports a likely bug in a job's code, once for each task and problem."""
-
     def request_step(self, line: Line, on_reply: OnReply | None, parts: list[bytes]) -> None:
         """Writes a step line. Each of ``parts`` is a JSON array of children. Without on_reply, there is no reply."""
 
@@ -92,9 +91,9 @@ class Steps:
 
     def __init__(self, channel: StepChannel, line: Line, job: _Job, retries: int | None) -> None:
         self._channel, self._number = channel, line["job"]
-        self.warn = partial(channel.warn_once, line.get("tag") or line["topic"])
         self.retries = retries  # the task's step_retries
         self.broker_has_recovery: bool = line.get("step_recovery", False)
+        self._saves_handled: bool = line.get("saves_handled", False)
         self._failures: int = line.get("failures", 0)  # those since the job's last new step
         self._is_at_group_limit: bool = line.get("at_group_limit", False)
         self.rewinds = 0
@@ -102,6 +101,7 @@ class Steps:
         self.has_saved_failure = False  # an earlier attempt has stored the failure of a function
         self.order: list[str] = []  # of the stored steps that are not open
         self.busy = BusySteps()
+        self.plain = PlainFailures()
         self.branches: dict[asyncio.AbstractEventLoop, Any] = {}  # of _worker.branches, which is a later layer
         self.unreached: set[str] = set()  # the stored steps to replay before a parallel branch starts a new one
         self._unlisted: set[str] = set()  # the stored steps that need a line
@@ -196,6 +196,7 @@ class Steps:
     def release(self) -> None:
         self._job = self.root = None
         self.branches.clear()
+        self.plain.release()
         self.failed_tries.clear()
         self._unsaved_errors.clear()
 
@@ -254,11 +255,15 @@ class Steps:
     def proceed(self, name: str) -> Exchange[None]:
         """Makes the failures final that the job's code has seen before it began this step."""
         self._unhandled.discard(name)  # the code tries that step again
-        if name in self._unaware:
-            self._unaware.remove(name)
-        elif self._unhandled:
-            yield from self.request("proceed", name=name, failed=(failed := list(self._unhandled)))
+        failed = [] if name in self._unaware else list(self._unhandled)
+        self._unaware.discard(name)
+        caught = self._find_origin(sys.exc_info()[1], set())
+        if save := self.plain.followed_by(name, caught[0] if caught else ""):
+            failed += [step for step in save if step not in failed]
+        if failed:
+            reply = yield from self.request("proceed", name=name, failed=failed, save=save)
             self._unhandled.difference_update(failed)
+            self.plain.note_reported(save, reply.get("unsaved", []))
 
     def note_failure(self, name: str) -> None:
         """Is called just before the job's code learns that a step has failed or timed out."""
@@ -298,7 +303,9 @@ class Steps:
         self.note_failure(name)
 
     def fail_unsaved(self, name: str, error: BaseException, fields: Line) -> Exchange[None]:
-        """Ends a plain run step whose function has failed. Its name can be used again."""
+        """Ends a plain run step whose function has failed or was cancelled."""
+        if self._saves_handled and not isinstance(error, asyncio.CancelledError):
+            self.plain.note_failure(name)
         self._unsaved_errors.append((error, name, bool(self._job and self._job.is_last_attempt)))
         self.abandon(name, "fail", **fields)
         yield None  # the tasks that were started together with this one do not follow its failure
@@ -342,12 +349,14 @@ class Steps:
                     " let each send the same signal, and use the timeout of that one wait as the timer"
                 )
             self._waiting[name] = for_children
+        end_step = self.plain.begin_step()
         try:
             yield
         except BaseException:
             self._next_is_new = False  # the reply may still be on its way
             raise
         finally:
+            end_step()
             with self._writing:
                 del self._waiting[name]
 

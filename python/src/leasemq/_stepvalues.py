@@ -12,7 +12,7 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 from ._signature import signature_of
-from ._steps import MAX_VALUE_BYTES, Steps
+from ._steps import MAX_VALUE_BYTES
 from ._untyped import UntypedCodec, without_shape
 
 if TYPE_CHECKING:
@@ -73,20 +73,18 @@ def _return_type(function: Callable[..., object]) -> object:
         raise TypeError(f"the return annotation must exist at run time, but {error}") from None
 
 
-def decode_saved(codec: Codec | UntypedCodec, data: bytes, steps: Steps, name: str) -> Any:
+def decode_saved(codec: Codec | UntypedCodec, data: bytes) -> Any:
     """Decodes the value of a step, which another version of the code may have saved."""
     if isinstance(codec, UntypedCodec):
         return codec.decode_result(data)
     value = codec.decode_result(data := without_shape(data))
-    if field := codec.unknown_field(data):
-        details = f"step {name!r} has the field {field!r}. If it was renamed, its value is lost: keep the old name"
-        steps.warn("a saved value has a field that its type does not know", details)
+    codec.refuse_renamed_field(data)
     return value
 
 
-def encode(codec: Codec | UntypedCodec, value: object, warn: Callable[[str, str], None] | None = None) -> bytes:
+def encode(codec: Codec | UntypedCodec, value: object) -> bytes:
     """Raises TypeError or ValueError."""
-    data = codec.encode_result(value, warn)
+    data = codec.encode_result(value)
     if len(data) > MAX_VALUE_BYTES:
         raise ValueError(
             f"it has {len(data)} bytes, but the limit is {MAX_VALUE_BYTES}: store it elsewhere and use its name"

@@ -37,7 +37,7 @@ _READERS = {kind.__name__: read for kind, (_, read) in _SCALARS.items()}
 class UntypedCodec:
     """It takes the place of a Codec, and raises TypeError or ValueError."""
 
-    def encode_result(self, result: object, warn: object = None) -> bytes:
+    def encode_result(self, result: object) -> bytes:
         shape, value = _split(result)
         return to_json(value if type(result) in _BARE else {"$leasemq": shape, "value": value})
 

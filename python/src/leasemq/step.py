@@ -63,8 +63,9 @@ def run(name: str, function: Callable[_P, _R], /, *args: _P.args, **kwargs: _P.k
     The value is JSON of up to 256 KiB, and is decoded by the function's return annotation, also the first time. Without
     one, as in ``run("now", time.time)``, it must consist of built-in types, UUIDs, Decimals, dates and times.
 
-    If the function raises, nothing is saved; see options. It can run twice if its worker dies before the save, so pass
-    key() to providers. Outside a job, run only calls the function.
+    If the function raises, so does run. If the job then goes on to another step, that failure is saved, and a replay
+    raises a Failed that also has the original class; see options for retries. The function can run twice if its worker
+    dies before the save, so pass key() to providers. Outside a job, run only calls the function.
     """
     result: _R = Run(name, function, "arun").call(args, kwargs)
     return result

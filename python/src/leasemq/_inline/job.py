@@ -121,6 +121,7 @@ class InlineJob:
             "last_attempt": self.is_last_attempt(),
             "at_group_limit": self.is_at_group_limit(),
             "step_recovery": True,
+            "saves_handled": True,
             "properties": {**(self.message.properties or {})},
         }
         line["body_base64"] = base64.b64encode(self.message.body)

@@ -222,9 +222,11 @@ class InlineSteps:
         if op == "list_saved":  # values would only save round trips
             return self._outline()
         if op == "proceed":
+            for failed in () if step else line["save"]:
+                self._save_plain_failure(failed)
             for failed in line["failed"]:
                 self._handle_failure(failed, name)
-            return {}
+            return {"unsaved": line["save"] if step else []}
         if op in ("reject", "decline"):
             return self._stop("rejected" if op == "reject" else "postponed", line["error"])
         if op == "list_sent":
@@ -236,6 +238,8 @@ class InlineSteps:
         if op == "begin":
             if not step and self._job.attempt:
                 self.runs.begin(line, self._job.attempt)
+            if step and "failed" in step.reply:
+                self.runs.unsaved[name] = self._job.failures
             return step.reply if step else {}
         if op == "send":
             return (step or self._add(name, _Step(op, reply={"id": self._send(name, children[0]).id}))).reply
@@ -272,7 +276,7 @@ class InlineSteps:
     def _fail(self, line: Line) -> Line:
         name = line["name"]
         if not line.get("saves_failure"):
-            self.runs.unsaved[name] = self._job.failures
+            self.runs.unsaved[name], self.runs.plain[name] = self._job.failures, line
             return {}
         if line.get("postponed"):
             return self._stop("postponed", f"step {name!r} has postponed the job")
@@ -285,6 +289,11 @@ class InlineSteps:
         self._order.append(name)
         self.runs.unstored.add(name)
         return reply
+
+    def _save_plain_failure(self, name: str) -> None:
+        if line := self.runs.plain.pop(name, None):
+            reply = {"saved": True, "failed": True, "error_type": line["error_type"], "error": line["error"]}
+            self._add(name, _Step("run", reply=reply))
 
     def _await(self, name: str, step: _Step, children: list[Line]) -> Line:
         keys = [child["child_key"] for child in children]
@@ -329,7 +338,7 @@ class InlineSteps:
         if name in self.runs.unstored:
             self.runs.unstored.remove(name)
             self._job.failures = 0
-        if name in self.runs.unsaved:
+        if name in self.runs.unsaved and name not in self._saved:
             self._job.warn_once(
                 self._job.message.tag or self._job.group,
                 "a job has continued after the failure of a step that is not saved, so that step can run again",

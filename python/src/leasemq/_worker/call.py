@@ -158,14 +158,11 @@ class Attempt(Link):
     def _result_field(self, result: object) -> bytes:
         """Returns the end of an outcome's JSON. The work is done, so a bad result must not fail the attempt."""
         try:
-            data = self.task.encode_result(result, self._warn) if self.task else to_bytes("the result", result)
+            data = self.task.encode_result(result) if self.task else to_bytes("the result", result)
             check_result_size(data)
         except Exception as error:
             return b',"result_error":%b' % json.dumps(_shorten(error) or type(error).__name__).encode()
         return b',"result_base64":"%b"' % base64.b64encode(data)
-
-    def _warn(self, problem: str, details: str) -> None:
-        self._channel.warn_once(self.job.tag, problem, details)
 
     def _outcome(self, error: BaseException | None) -> dict[str, object]:
         if isinstance(error, Postpone):
@@ -316,13 +313,15 @@ class Call:
                 return self._call_within(hooks[1:], wait)
             return None  # the hook has suppressed an exception
         self.context, self._running = contextvars.copy_context(), current_greenlet() or threading.get_ident()
+        if steps := self.attempts[0].steps:
+            steps.plain.note_root()
         try:
             result = self._function(self._argument)
         except BaseException as error:
             ending = Ending(error=choose(error))
         else:
             ending = wait(self, result) if result is not None and inspect.isawaitable(result) else Ending(result)
-        if (steps := self.attempts[0].steps) and steps.will_run_again(ending.error):
+        if steps and steps.will_run_again(ending.error):
             steps.busy.drain(steps.report_wait)
         return self._pass_to_hooks(ending)
 
@@ -345,6 +344,7 @@ class Call:
             return None  # the hook has suppressed an exception
         if steps := self.attempts[0].steps:
             steps.root = asyncio.current_task()
+            steps.plain.note_root()
         try:
             result = started or self._function(self._argument)
             assert inspect.isawaitable(result)

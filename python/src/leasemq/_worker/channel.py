@@ -5,7 +5,6 @@ from __future__ import annotations
 import base64
 import itertools
 import json
-import logging
 import os
 import select
 import threading
@@ -23,7 +22,6 @@ from .._steps import Line
 _INPUT, _OUTPUT = 3, 4
 _READ_BYTES = 1 << 16
 _OUTPUT_LINE_BYTES = 256 << 10
-_MAX_WARNINGS = 1000  # senders choose the tags of a handler's jobs
 _DECODER = json.JSONDecoder()
 _COMMON_FIELDS = frozenset(
     ("type", "job", "id", "topic", "group", "attempt", "failures", "token", "queue", "body", "tag", "properties")
@@ -48,12 +46,6 @@ class Channel:
         self._step_requests = itertools.count(1)
         self._step_replies: dict[int, Callable[[Line], None]] = {}  # by request
         self._unfinished: list[bytes] = []  # the parts of a line whose end has not arrived
-        self._warned: set[tuple[str, str]] = set()
-
-    def warn_once(self, task: str, problem: str, details: str) -> None:
-        if (task, problem) not in self._warned and len(self._warned) < _MAX_WARNINGS:
-            self._warned.add((task, problem))
-            logging.getLogger("leasemq").warning("%s: %s: %s", task, problem, details)
 
     def write(self, line: dict[str, object]) -> None:
         self.write_bytes(json.dumps(line).encode() + b"\n")

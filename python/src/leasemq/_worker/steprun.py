@@ -6,14 +6,14 @@ import asyncio
 import inspect
 import time
 from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, ExitStack
 from contextvars import ContextVar
-from functools import partial
 from typing import Any, NamedTuple, NoReturn
 
 from .. import _children, _stepvalues
 from .._children import Failed, Timeout
 from .._errors import Duplicate, Error, Postpone, Reject, Retry
+from .._handled import qualified_name, with_original_class
 from .._job import Job, Link, _in_event_loop, running_job, step_retries
 from .._steps import TIMEOUT_TYPE, Exchange, Line, Mistake, Steps, acomplete, complete, timeout_fields
 from . import djangohooks, process
@@ -69,12 +69,15 @@ class Run:
     """One call of run or arun."""
 
     def __init__(self, name: str, function: Callable[..., Any], async_form: str, tries: Tries | None = None) -> None:
+        self._key_name = name
+        if (job := running_job.get()) and job._link.steps:
+            name = job._link.steps.plain.name_of_call(name)
         self._name, self._function, self._tries = name, function, tries
         self._steps = steps = None if _is_outside_job() else enter(name, async_form)
         if steps and steps.retries is not None and (tries is None or tries.retries is None):
             self._tries = (tries or Tries())._replace(retries=steps.retries)
         self._timeout_ms = tries.timeout_ms if tries else 0
-        self._job = running_job.get()
+        self._job = job
         self._ran_ms = 0
         try:
             self._codec = _stepvalues.codec_of_function(function)
@@ -142,7 +145,7 @@ class Run:
 
     def __enter__(self) -> None:
         self._retries_token = step_retries.set((self._job, self._tries.retries if self._tries else None))
-        self._token, self._started = running_step.set((self._job, self._name)), time.monotonic()
+        self._token, self._started = running_step.set((self._job, self._key_name)), time.monotonic()
 
     def __exit__(self, raised: type[BaseException] | None, *_: object) -> None:
         self._ran_ms = int((time.monotonic() - self._started) * 1000)
@@ -152,7 +155,11 @@ class Run:
             self._job._raise_if_cancelled()
 
     def _busy(self, task: asyncio.Task[Any] | None) -> AbstractContextManager[object, None]:
-        return self._steps.busy.during(task) if self._steps else nullcontext()
+        stack: ExitStack[None] = ExitStack()
+        if steps := self._steps:
+            stack.callback(steps.busy.begin(task))
+            stack.callback(steps.plain.begin_step())
+        return stack
 
     def _mistake(self, text: str) -> BaseException:
         text = f"step {self._name!r}: {text}"
@@ -191,7 +198,7 @@ class Run:
             if is_failure and self._tries:  # an interruption is not a try, and must not look like one
                 self._job._raise_if_cancelled()
         elif isinstance(chosen, asyncio.CancelledError) or (is_failure and not self._tries):
-            yield from steps.fail_unsaved(self._name, error, fields)
+            yield from steps.fail_unsaved(self._name, error, fields | {"error_type": qualified_name(type(shown))})
         elif not self._tries or not (is_failure or isinstance(chosen, Postpone)):
             steps.abandon(self._name)
         else:
@@ -210,13 +217,17 @@ class Run:
         if error_type == TIMEOUT_TYPE:
             raise Timeout(f"step {name!r} has timed out: {error}", name, error=error, error_type=error_type)
         text = ": ".join(filter(None, (f"step {name!r} has failed", error_type, error)))
-        raise Failed(text, name, error=error, error_type=error_type)
+        failed = Failed(text, name, error=error, error_type=error_type)
+        if self._tries or not self._steps:
+            raise failed
+        self._steps.plain.spend(name)
+        raise with_original_class(failed, error_type, error)
 
     def _save(self, value: object) -> Exchange[Any]:
         if not (steps := self._steps):
             return value
         try:
-            data = _stepvalues.encode(self._codec, value, partial(self._warn, steps))
+            data = _stepvalues.encode(self._codec, value)
             decoded = self._codec.decode_result(data)
         except Exception as error:  # the application's validators can raise anything
             steps.abandon(self._name)
@@ -225,13 +236,10 @@ class Run:
         reply = yield from steps.request("save", name=self._name, data=data.decode(), duration_ms=self._ran_ms)
         return self._decode_saved(steps, reply) if "saved" in reply or "failed" in reply else decoded
 
-    def _warn(self, steps: Steps, problem: str, details: str) -> None:
-        steps.warn(problem, f"step {self._name!r}: {details}")
-
     def _decode_saved(self, steps: Steps, reply: Line) -> Any:
         if "failed" in reply:
             self._raise_failed(reply)
         try:
-            return _stepvalues.decode_saved(self._codec, _children.data_of(reply), steps, self._name)
+            return _stepvalues.decode_saved(self._codec, _children.data_of(reply))
         except Exception as error:
             raise steps.decline(f"the saved value of step {self._name!r} no longer fits its type: {error}") from None

@@ -71,7 +71,7 @@ class _DjangoTask(Definition):
     def stores_none(self) -> bool:
         return False
 
-    def encode_result(self, result: object, warn: object = None) -> bytes:
+    def encode_result(self, result: object) -> bytes:
         assert isinstance(result, bytes)
         return result
 
@@ -110,6 +110,7 @@ class _DjangoTask(Definition):
 
         async def call_and_drain(steps: Steps) -> object:
             steps.root = asyncio.current_task()
+            steps.plain.note_root()
             try:
                 return await result.task.acall(*context, *result.args, **result.kwargs)
             except BaseException as error:
