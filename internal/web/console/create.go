@@ -158,6 +158,9 @@ func createTopic(ctx context.Context, broker *client.Client, q url.Values) (any,
 	if strings.TrimSpace(q.Get(queuesField.Name)) == "" {
 		queues = defaultQueues
 	}
+	if queues == 0 { // the client would take it for the default
+		return nil, badRequest{fmt.Errorf("invalid number of queues 0: must be 1 to %d", protocol.MaxQueuesPerTopic)}
+	}
 	uniqueMs, err := uniqueForField.read(q)
 	if err != nil {
 		return nil, err
