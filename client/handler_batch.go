@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+
+	"github.com/leasemq/leasemq/internal/system/errtree"
 )
 
 // BatchError gives each message of a batch its own outcome. A message without an error is acked:
@@ -156,7 +158,7 @@ func splitBatchError(err error, in handlerInput, n int) (each []error, failsAll 
 	}()
 	var lists []*BatchError
 	var shared error
-	for _, branch := range appendBranches(nil, err) {
+	for _, branch := range errtree.AppendBranches(nil, err) {
 		if list, _ := errors.AsType[*BatchError](branch); list != nil {
 			lists = append(lists, list)
 			continue

@@ -5,11 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"strings"
 	"time"
 
-	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/errtree"
 )
 
 // Outcome is the result of a handler's work on a message.
@@ -150,7 +149,7 @@ func decide(err, cause error, mustFail bool) (o outcome) {
 		return outcome{kind: OutcomeFailed, reason: panicked.Error(), err: err, traced: panicked.traced}
 	case !mustFail && errors.Is(err, ErrSuspended):
 		return outcome{kind: OutcomeSuspended, err: err}
-	case !mustFail && isDuplicate(err):
+	case !mustFail && errtree.IsOnly(err, ErrDuplicate):
 		return outcome{kind: OutcomeDuplicate, err: err}
 	case !mustFail && errors.As(err, &postpone):
 		o = outcome{kind: OutcomePostponed, delay: max(time.Duration(postpone), 0), err: err}
@@ -170,42 +169,8 @@ func decide(err, cause error, mustFail bool) (o outcome) {
 	return outcome{kind: OutcomeFailed, delay: delay, reason: err.Error(), err: err, traced: traced}
 }
 
-// appendBranches appends the errors that err joins, at any depth, or err itself if it joins none. Each keeps the
-// wrappers below its last join.
-func appendBranches(list []error, err error) []error {
-	for inner := err; inner != nil; inner = errors.Unwrap(inner) {
-		var joined []error
-		switch e := inner.(type) {
-		case interface{ Unwrap() []error }:
-			joined = e.Unwrap()
-		case interface{ WrappedErrors() []error }: // hashicorp/go-multierror
-			joined = e.WrappedErrors()
-		case interface{ Errors() []error }: // the aggregates of Kubernetes
-			joined = e.Errors()
-		}
-		before := len(list)
-		for _, branch := range joined {
-			if branch != nil {
-				list = appendBranches(list, branch)
-			}
-		}
-		if len(list) > before {
-			return list
-		}
-	}
-	return append(list, err)
-}
-
-// isDuplicate reports whether err is ErrDuplicate in each of its branches.
-func isDuplicate(err error) bool {
-	return errors.Is(err, ErrDuplicate) &&
-		!slices.ContainsFunc(appendBranches(nil, err), func(branch error) bool { return !errors.Is(branch, ErrDuplicate) })
-}
-
 // isOrdinary reports whether a branch of an error chooses no outcome.
 func isOrdinary(branch error) bool {
 	return !errors.Is(branch, ErrDuplicate) && !errors.Is(branch, ErrSuspended) &&
 		!errors.As(branch, new(ErrPostpone)) && !errors.As(branch, new(ErrReject))
 }
-
-func init() { clienthook.IsDuplicate = isDuplicate }

@@ -11,7 +11,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/internal/taskinfo"
 	"github.com/leasemq/leasemq/client/internal/taskjson"
-	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/errtree"
 	"github.com/leasemq/leasemq/internal/work/declare"
 )
 
@@ -72,7 +72,7 @@ func HandleWithResult[A, R any](mux *Mux, t *Task[A, R], f func(context.Context,
 		w.callWithTimeout(ctx, d, t.timeout, func(ctx context.Context) {
 			result, err = f(context.WithValue(ctx, deliveryKey{}, d), args)
 		})
-		if hasResult && (err == nil || clienthook.IsDuplicate(err)) {
+		if hasResult && (err == nil || errtree.IsOnly(err, client.ErrDuplicate)) {
 			storeResult(w, d, result)
 		}
 		return err

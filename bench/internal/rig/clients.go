@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -29,10 +31,12 @@ func DialAll(ctx context.Context, addr string, o client.Options, n int) ([]*clie
 	return clients, nil
 }
 
-// CloseAll closes the clients.
+// CloseAll closes the clients. It does not wait for a broker that a run has killed.
 func CloseAll(clients []*client.Client) {
 	for _, c := range clients {
+		abort := time.AfterFunc(time.Second, clienthook.Of(c).Abort)
 		c.Close()
+		abort.Stop()
 	}
 }
 

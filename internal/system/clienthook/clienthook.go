@@ -29,9 +29,5 @@ type RefuseOtherSignalKey struct{}
 // UsesOutbox reports that package outbox has made a row in this process. Package client reads it.
 var UsesOutbox atomic.Bool
 
-// IsDuplicate reports whether a handler that returns err acks its job as a duplicate. Unlike errors.Is, it is false if
-// another error is joined with client.ErrDuplicate.
-var IsDuplicate func(err error) bool
-
 // ShareSocket gives another process a copy of a socket, until unshare is called.
 type ShareSocket func(socket syscall.Conn) (unshare func(), err error)

@@ -19,6 +19,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/errtree"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -130,7 +131,7 @@ func (a *Attempt) Finish(err error) error {
 		_ = a.stopLocked(a.pausing)
 	}
 	a.mu.Unlock()
-	if err == nil || clienthook.IsDuplicate(err) {
+	if err == nil || errtree.IsOnly(err, client.ErrDuplicate) {
 		_ = a.handleFailures("", true) // an error stops the attempt
 	}
 	a.mu.Lock()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/errtree"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -394,7 +395,7 @@ func clip(text string, n int) string { return strings.ToValidUTF8(text[:min(len(
 
 // IsFailure reports whether a handler's error fails or rejects its job.
 func IsFailure(err error) bool {
-	return err != nil && !errors.Is(err, client.ErrSuspended) && !clienthook.IsDuplicate(err) && !errors.As(err, new(client.ErrPostpone))
+	return err != nil && !errors.Is(err, client.ErrSuspended) && !errtree.IsOnly(err, client.ErrDuplicate) && !errors.As(err, new(client.ErrPostpone))
 }
 
 func isRejection(err error) bool { return IsFailure(err) && errors.As(err, new(client.ErrReject)) }

@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/errtree"
 )
 
 type contextKey struct{}
@@ -31,7 +31,7 @@ func Handle(ctx context.Context, d *client.Delivery, h client.Handler, decline f
 	defer func() {
 		a.mu.Lock()
 		a.returned = true
-		if a.pausing != nil || err != nil && !clienthook.IsDuplicate(err) { // no attempt follows an ack
+		if a.pausing != nil || err != nil && !errtree.IsOnly(err, client.ErrDuplicate) { // no attempt follows an ack
 			a.awaitIdle()
 		}
 		a.mu.Unlock()
