@@ -22,6 +22,13 @@ type (
 	stepChange = clienthook.StepChange[Message]
 )
 
+// Only other packages open the doors, so staticcheck would take them, and all that is behind them, for unused.
+var (
+	_ clientInternals   = clienthook.Of(&Client{clientDoor: clientDoor{}})
+	_ producerInternals = clienthook.Of(&Producer{producerDoor: producerDoor{}})
+	_ deliveryInternals = clienthook.Of(&Delivery{deliveryDoor: deliveryDoor{}})
+)
+
 // Call performs a request for which Client has no method. illegal is the result of validating it; if that is not nil,
 // nothing is sent. request and answer may be nil if they have no body.
 func (c clientInternals) Call(ctx context.Context, op protocol.Opcode, illegal error, request, answer protocol.Body) error {
