@@ -297,7 +297,7 @@ class _Store:
     def _find(self, ref: JobRef) -> list[InlineJob]:
         id = self._unique_ids.get((ref.topic, ref.unique_key), "") if ref.unique_key else jobwire.format_id(ref.id)
         jobs = [job for job in self._jobs.get(id, []) if ref.topic in ("", job.topic)]
-        if jobs and ref.group and not (jobs := [job for job in jobs if job.group == ref.group]):
+        if jobs and ref.group and not (jobs := [job for job in jobs if job.group in (ref.group, "")]):
             raise Refused("GROUP_NOT_FOUND", f"the apps under test do not read the job's topic as {ref.group}")
         return jobs
 
