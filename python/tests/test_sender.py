@@ -61,7 +61,7 @@ def test_a_send_replaces_a_delayed_job(broker, sender):
 def test_a_broker_before_0_10_is_refused_at_once(broker, monkeypatch):
     # The broker grants only the features that it is asked for, and version 0.9 lacks this one.
     monkeypatch.setattr("leasemq._sender.connection._FEATURES", _FEATURES & ~wire.FEATURE_SITES)
-    with leasemq.Sender(broker.addr, timeout="1h") as sender:
+    with leasemq.Sender(broker.addr, timeout="10m") as sender:
         for call in (lambda: sender.send("t", "x"), lambda: sender.status(topic="t", unique_key="k")):
             with pytest.raises(leasemq.Refused, match="upgrade the broker") as error:
                 call()
