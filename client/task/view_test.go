@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -75,8 +76,9 @@ func TestAScheduleReportsItsLastRunAndThatNoWorkerDeclaresIt(t *testing.T) {
 		want := func(lastRun string, undeclared bool) {
 			t.Helper()
 			time.Sleep(61 * time.Second)
+			synctest.Wait() // a postponement ends at this very instant, and the job is leased until the worker repeats it
 			list, err := b.client.Schedules(t.Context(), "")
-			if check(t, err); lastRun != "" && list[0].LastRun != lastRun || list[0].Undeclared != undeclared {
+			if check(t, err); list[0].LastRun != lastRun || list[0].Undeclared != undeclared {
 				t.Errorf("got %+v, want %s and %t", list[0], lastRun, undeclared)
 			}
 		}
@@ -85,6 +87,6 @@ func TestAScheduleReportsItsLastRunAndThatNoWorkerDeclaresIt(t *testing.T) {
 		stop()
 		want("ready", false)
 		b.startWorker(&after)
-		want("", true) // the worker keeps postponing the job of the unknown task
+		want("retrying", true) // the worker has postponed the job of the unknown task
 	})
 }
