@@ -20,7 +20,8 @@ import (
 // It may be wrapped, or joined with other errors. An ordinary error beside it fails the whole batch.
 type BatchError struct {
 	// Errs is nil, or has one entry per message, in the order in which the handler received them. If the handler has
-	// reordered its batch, and the moved messages have different outcomes, the whole batch fails. Add has no such limit.
+	// reordered or filtered its batch in place, and the moved messages have different outcomes, the whole batch fails. Add
+	// has no such limit.
 	Errs []error
 
 	mu    sync.Mutex
@@ -82,8 +83,8 @@ type handlerInput struct {
 
 var (
 	errForeignDelivery = errors.New("leasemq: BatchError.Add got a message that is not in this batch")
-	errReordered       = errors.New("leasemq: the handler has reordered its batch, so it is unknown to which messages " +
-		"BatchError.Errs belong: use BatchError.Add")
+	errReordered       = errors.New("leasemq: the handler has filtered or reordered its batch, so it is unknown to which " +
+		"messages BatchError.Errs belong: use BatchError.Add")
 )
 
 // addTo joins the errors of e to errs, which has an entry for each message. It fails if it cannot tell whose they are.
@@ -113,9 +114,15 @@ func (e *BatchError) addTo(errs []error, in handlerInput) error {
 
 // isAmbiguous reports whether it matters if the indexes of errs are those from before or after a change of the batch.
 func (in handlerInput) isAmbiguous(errs []error) bool {
+	moved := map[*Delivery]bool{}
+	for i, d := range in.batch {
+		if d != in.deliveries[i] {
+			moved[d] = true
+		}
+	}
 	var first outcome
 	for i, d := range in.batch {
-		if d == in.deliveries[i] {
+		if !moved[d] { // a filter in place also leaves a moved message at its old index
 			continue
 		}
 		o := outcomeOf(errs[i], nil)

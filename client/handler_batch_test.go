@@ -108,6 +108,34 @@ func TestOutcomeFollowsItsJobInAReorderedBatch(t *testing.T) {
 	}
 }
 
+func TestABatchThatIsFilteredInPlaceAcksNoFailedJob(t *testing.T) {
+	inHouse(t, func(t *testing.T, h *house) {
+		c, _ := h.process()
+		defer c.Close()
+		h.send(c, "jobs", 3)
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		var received []*client.Delivery
+		err := c.WorkBatch(ctx, "g", "jobs", func(_ context.Context, batch []*client.Delivery) error {
+			stop()
+			received = slices.Clone(batch)
+			errs := make([]error, len(batch))
+			for i := range append(batch[:0], batch[1:]...) {
+				errs[i] = errDeadlock
+			}
+			return &client.BatchError{Errs: errs}
+		}, client.BatchSize(3), client.BatchWait(time.Second))
+		if err != nil || len(received) != 3 {
+			t.Fatalf("the handler got %d jobs: %v", len(received), err)
+		}
+		for i, d := range received {
+			if outcome, _ := d.Outcome(); outcome != client.OutcomeFailed {
+				t.Errorf("job %d is %v", i, outcome)
+			}
+		}
+	})
+}
+
 // randomTree joins and wraps results of leaf, which may be nil.
 func randomTree(r *rand.Rand, depth int, leaf func() error) error {
 	if depth == 0 || r.IntN(3) == 0 {

@@ -237,6 +237,22 @@ def test_a_list_for_reordered_jobs_applies_if_the_moved_jobs_agree():
     assert (b, a, "no c" in c) == ("done", "done", True)
 
 
+@pytest.mark.parametrize("length", [2, 3])
+def test_a_list_for_jobs_that_are_filtered_in_place_acks_no_failed_job(length):
+    app = leasemq.App()
+
+    @app.batch_handler("t", group="g", size=3, max_failures=1)
+    def handle(jobs):
+        jobs[:2] = jobs[1:]
+        del jobs[length:]
+        return [KeyError("deadlock"), KeyError("deadlock"), None]
+
+    with inline(app, raise_errors=False) as queue:
+        sent = app.send_batch("t", ["a", "b", "c"])
+        queue.drain()
+        assert [app.status(job).state for job in sent] == ["dead"] * 3
+
+
 def test_a_dict_gives_each_job_its_own_entry():
     b, a, c = run_sorted(lambda jobs: {job: job.text() for job in jobs[:2]}, result=True)
     assert (b, a, "lacks this job" in c) == ("b", "a", True)

@@ -25,11 +25,17 @@ def arrange(returned: object, jobs: Sequence[Job], argument: Sequence[object], s
         return _InOrder(returned[job] if job in returned else TypeError(missing) for job in jobs)
     if isinstance(returned, _InOrder) or not isinstance(returned, list | tuple) or len(returned) != len(jobs):
         return returned
-    moved = [returned[i] for i, job in enumerate(jobs) if i >= len(argument) or argument[i] is not job]
+    # A filter in place can also leave a moved job at its old index.
+    elsewhere = {id(job) for i, job in enumerate(argument) if i >= len(jobs) or job is not jobs[i]}
+    moved = [
+        returned[i]
+        for i, job in enumerate(jobs)
+        if i >= len(argument) or argument[i] is not job or id(job) in elsewhere
+    ]
     if len({_effect(entry, stores_results) for entry in moved}) > 1:
         text = (
-            "the batch handler has reordered its jobs, so it is unknown to which of them the entries of its list"
-            " belong: return a dict from each job to its entry"
+            "the batch handler has filtered or reordered its jobs, so it is unknown to which of them the entries of"
+            " its list belong: return a dict from each job to its entry"
         )
         return _InOrder(TypeError(text) for _ in jobs)
     return returned
