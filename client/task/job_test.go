@@ -287,6 +287,23 @@ func TestASignalWithoutAGroupDoesNotGoToAnAuditGroup(t *testing.T) {
 	})
 }
 
+// The broker cannot tell this group from one that only audits, and a plain handler's first signal must not be refused.
+func TestASignalForAJobWithoutATagGoesToTheOnlyGroupBeforeItsFirstStep(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		sent, err := b.producer.Send(t.Context(), &client.Message{Topic: "orders"})
+		check(t, err)
+		check(t, b.client.CreateGroupWith(t.Context(), "billing", client.GroupOptions{}))
+		_, err = b.client.Subscribe(t.Context(), "billing", "orders", client.SubscribeOptions{})
+		check(t, err)
+		for i, group := range []string{"", "billing"} {
+			duplicate, err := b.client.Signal(t.Context(), client.JobRef{ID: sent.ID, Group: group}, "approved", []byte("true"))
+			if err != nil || duplicate != (i > 0) {
+				t.Errorf("the signal for the group %q gives %t, %v", group, duplicate, err)
+			}
+		}
+	})
+}
+
 func TestCancelJobFailsUnlessTheJobWillNotRun(t *testing.T) {
 	withBroker(t, func(t *testing.T, b *testBroker) {
 		wantCancel := func(job *task.Job[int], want error) {

@@ -83,3 +83,19 @@ async def declined_beside_a_paid_step():
 
 def plain():
     note("a plain function has run")
+
+
+@leasemq.django.task(steps=True)
+def starter():
+    note("child", child := step.send("child", leasemq.django.message(echo, "x")))
+    step.sleep("nap", 0.05)
+    return child
+
+
+@leasemq.django.task(steps=True)
+async def starter_of_a_failure():
+    await step.asend("child", leasemq.django.message(echo, "x"))
+    try:
+        await step.acall("failure", leasemq.django.message(act, "1 / 0"))
+    except step.Failed as failure:
+        return [await step.asend("last", leasemq.django.message(echo, "y")), failure.id]

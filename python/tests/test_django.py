@@ -154,14 +154,14 @@ def test_times_keep_their_order_if_their_sources_disagree(site, monkeypatch):
     assert done.attempts == 2 and done.enqueued_at < done.started_at == done.last_attempted_at == done.finished_at
 
 
-def test_priorities_delays_and_queues(site, sender):
+def test_priorities_delays_and_queues(site):
     site.configure(queues=[])
     tomorrow = datetime.now(timezone.utc) + timedelta(days=1)
     normal, low, high = (tasks.echo.using(priority=priority).enqueue() for priority in (0, -1, 100))
     delayed, due = (tasks.echo.using(run_after=at).enqueue() for at in (tomorrow, tomorrow - timedelta(days=2)))
     other, cancelled = (tasks.echo.using(queue_name=queue).enqueue() for queue in ("gpu", "default"))
     site.project.broker.run("group", "create", "django-default", "--topic", "django-default", "--profile", "jobs")
-    sender.cancel(cancelled.id)
+    assert leasemq.django.job(tasks.echo, cancelled.id).cancel()
     site.drain()
     started = [line.split()[0] for line in site.project.notes() if "RUNNING" in line]
     assert (started[0], set(started[1:-1]), started[-1]) == (high.id, {normal.id, due.id}, low.id)
@@ -358,3 +358,17 @@ def test_a_task_with_steps_finishes_once(site):
         job.wait(PATIENCE)
     assert {step.name: step.state for step in job.steps()} == {"paid": "done", "charge": "failed"}
     assert site.signals(result) == ["RUNNING", "FAILED Failed"]
+
+
+def test_the_id_of_a_child_finds_its_result_in_every_attempt(site):
+    site.configure()
+    starter, catcher = tasks.starter.enqueue(), tasks.starter_of_a_failure.enqueue()
+    site.start()
+    child = leasemq.django.job(tasks.starter, starter.id).wait(PATIENCE)
+    assert [line for line in site.project.notes() if line.startswith("child ")] == [f"child {child}"] * 2
+    assert leasemq.django.job(tasks.echo, child).wait(PATIENCE) == [["x"], {}]
+    assert tasks.echo.get_result(child).return_value == [["x"], {}]
+    with pytest.raises(TaskResultDoesNotExist):
+        tasks.echo.get_result(child.partition(".")[0])
+    last, failed = leasemq.django.job(tasks.starter_of_a_failure, catcher.id).wait(PATIENCE)
+    assert (tasks.echo.get_result(last).args, tasks.act.get_result(failed).status) == (["y"], "FAILED")

@@ -168,6 +168,30 @@ def test_a_job_is_not_done_because_another_group_has_acked_it(broker):
         assert job.status().group == asyncio.run(job.astatus()).group == "tasks"
 
 
+def test_a_job_is_not_cancelled_while_only_another_group_reads_its_topic(broker):
+    app, echo = echo_task(Any)
+    with app:
+        app._reconfigure({"LEASEMQ_ADDR": broker.addr})
+        job, delayed = echo.send(1), echo.options(delay="1h").send(2)
+        broker.run("group", "create", "audit", "--topic", "tasks")
+        for cancel in (job.cancel, lambda: asyncio.run(job.acancel())):
+            with pytest.raises(leasemq.Refused, match="the group tasks does not read the topic tasks yet"):
+                cancel()
+        assert delayed.cancel() and delayed.cancel()
+        broker.run("group", "create", "tasks", "--topic", "tasks")
+        assert job.cancel() and job.cancel() and echo.options(delay="1h").send(3).cancel()
+        assert [app.status(job.id, group=group).state for group in ("tasks", "audit")] == ["cancelled", "ready"]
+
+
+def test_calls_that_check_no_token_refuse_the_id_of_a_django_result():
+    app, echo = echo_task(Any)
+    with inline(app):
+        id = f"{echo.send(1).id}.anything"
+        for call in (lambda: app.wait(id), lambda: app.cancel(id), echo.job(id).wait, echo.job(id).cancel):
+            with pytest.raises(ValueError, match=r"leasemq\.django\.job"):
+                call()
+
+
 def test_a_wait_does_not_stay_with_another_group(broker, monkeypatch):
     monkeypatch.setattr(tracking, "_GROUP_CHECK_MS", 1)
     app, echo = echo_task(Any)

@@ -6,15 +6,16 @@ import base64
 import hashlib
 import json
 import os
+import threading
 from collections.abc import Iterable, Mapping
 from contextlib import ExitStack
 from typing import Any
 
-from ._errors import Reject
+from ._errors import JobNotFound, Refused, Reject
 from ._message import UNSTATED_PRIORITY, Message, Sent, milliseconds, to_bytes, to_json
-from ._sender import wire
+from ._sender import history, jobwire, wire
 from ._sender.sender import Sender
-from ._steps import MAX_NAME_BYTES, Exchange, Line, Steps
+from ._steps import MAX_NAME_BYTES, Exchange, Line, OnReply, Steps
 from ._stepvalues import decode_saved
 from ._task import TaskMessage
 
@@ -79,7 +80,10 @@ def _key_text(key: object) -> str:
 
 
 def send(steps: Steps, op: str, name: str, children: Mapping[str, TaskMessage[Any]], **fields: int) -> Exchange[Line]:
-    """Makes a request with children. Only those that no earlier attempt has sent pass through around_send."""
+    """Makes a request with children. Only those that no earlier attempt has sent pass through around_send.
+
+    The reply's field ``sent_keys`` names those children.
+    """
     lines: dict[str, Line] = {key: {"child_key": key} for key in children}
     sent = set()
     if not steps.is_new(name):
@@ -100,7 +104,50 @@ def send(steps: Steps, op: str, name: str, children: Mapping[str, TaskMessage[An
         reply = yield from steps.ask(op, _parts(lines.values()), name=name, **fields)
         if reply.get("stopped") != "suspended":  # a suspension is no failure of the send
             steps.accept(reply)
-    return steps.accept(reply)
+    return steps.accept(reply) | {"sent_keys": children.keys() - sent}
+
+
+def add_tokens(steps: Steps, children: Iterable[tuple[TaskMessage[Any], Line]]) -> Exchange[None]:
+    """Turns the ``id`` in the line of each stored Django child into the id of its result.
+
+    Every attempt draws new tokens, so only the stored message has the one that counts.
+    """
+    wanted = [(child, line) for child, line in children if line.get("id") and token_of(child)]
+    if not wanted:
+        return
+
+    def read(on_reply: OnReply) -> None:
+        try:
+            reply: Line = {"tokens": [_stored_token(child._sender, line["id"]) for child, line in wanted]}
+        except Exception as error:
+            reply = {"error": str(error)}
+        on_reply(reply)
+
+    # The step may be running in an event loop, which must not block.
+    reply = yield lambda on_reply: threading.Thread(target=read, args=(on_reply,), daemon=True).start()
+    steps.check()
+    if "error" in reply:
+        raise steps.decline(f"cannot read the id of a Django child: {reply['error']}")
+    for (_, line), token in zip(wanted, reply["tokens"], strict=True):
+        line["id"] = history.with_token(line["id"], token)
+
+
+def token_of(child: Message) -> str | None:
+    """Returns the token that this attempt has drawn for a Django child, or None for another child."""
+    return (child.properties or {}).get(history.TOKEN)
+
+
+def _stored_token(sender: Sender, id: str) -> str:
+    """Returns "" if retention has deleted the message, or if the user may not look at it."""
+    job = jobwire.JobRef(jobwire.parse_id(id))
+    try:
+        return sender._finish(sender._on_shard(lambda job: history.read_token(job, sender._timeout), job))
+    except JobNotFound:
+        return ""
+    except Refused as error:
+        if error.status in ("NOT_ALLOWED", "TOPIC_NOT_FOUND"):
+            return ""
+        raise
 
 
 def _fields_of(steps: Steps, name: str, topic: str, message: Message) -> Line:

@@ -139,14 +139,23 @@ class TaskJob(Generic[_R]):
             yield chunk
 
     def cancel(self) -> bool:
-        """Cancels the job, and stops it if it is running. Returns False if it had ended in another way."""
+        """Cancels the job in its task's group, and stops it if it is running.
+
+        Returns False if it had ended in another way. Raises Refused if that group does not read the topic yet, unless
+        the job is delayed. A delayed job is cancelled for all groups, as is any job if the user may not look at
+        the group.
+        """
         self._identify(self._seconds_to_change(), must_exist=True)
-        return self._sender.cancel(self.id)
+        return self._sender._finish(self._cancelling())
 
     async def acancel(self) -> bool:
         """Like cancel, without blocking the event loop."""
         await self._aidentify(self._seconds_to_change(), must_exist=True)
-        return await self._sender.acancel(self.id)
+        return await self._sender._afinish(self._cancelling())
+
+    def _cancelling(self) -> tracking.Steps[bool]:
+        job = tracking.job_ref(self.id, self._task.topic, "", "")
+        return self._sender._on_shard(lambda job: tracking.cancel_task(job, self._sender._timeout), job)
 
     def steps(self) -> list[JobStep]:
         """Returns the job's steps, children and signals in the order in which they were stored.

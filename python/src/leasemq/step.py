@@ -23,6 +23,7 @@ from ._children import Failed, Timeout
 from ._definition import check_retries, check_switch
 from ._job import running_job
 from ._message import Duration, milliseconds, seconds
+from ._sender.history import with_token
 from ._steps import Exchange, Line, Suspended, acomplete, check_step_name, complete, key_of
 from ._task import TaskMessage
 from ._worker.branches import in_branch
@@ -288,7 +289,11 @@ def _send(name: str, child: TaskMessage[Any], async_form: str) -> Exchange[str]:
     keyed = _children.by_key(steps, name, [("", child)])
     yield from steps.proceed(name)
     reply = steps.replay(name, "send") or (yield from _children.send(steps, "send", name, keyed))
-    return str(reply["id"])
+    if reply.get("sent_keys"):
+        return with_token(reply["id"], _children.token_of(child))
+    stored = {"id": str(reply["id"])}
+    yield from _children.add_tokens(steps, [(child, stored)])
+    return stored["id"]
 
 
 def _call(name: str, child: TaskMessage[_R], timeout: _Time | None, async_form: str) -> Exchange[_R]:
@@ -313,6 +318,8 @@ def _gather(
             reply: Line = {"children": [entry | {"state": "done"}]}
         else:
             reply = yield from _children.send(steps, "gather", name, keyed, duration_ms=timeout_ms)
+    endings = zip(keyed.values(), reply.get("children", ()), strict=True)
+    yield from _children.add_tokens(steps, [(child, ended) for child, ended in endings if ended["state"] != "done"])
     outcomes = {
         own_key: _children.outcome_of(steps, name, *child, ended)
         for own_key, child, ended in zip(children, keyed.items(), reply.get("children", ()), strict=True)

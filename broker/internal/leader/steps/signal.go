@@ -106,6 +106,7 @@ func (s *signal) subscription(found *node.FoundMessage, topic string) (sub lease
 		sub = s.State.Leases.At(subs[0])
 		g, _ = s.State.Sessions.GroupByID(sub.Group)
 		// A job with a tag may be a task, whose own group has yet to start beside one that only audits the topic.
+		// Any other job may belong to a plain handler that has not reached its first step, so its only group gets the signal.
 		ok = found.HasTag("") || s.table.UsesSteps(sub.ID) || g.Rules.Assigned
 	}
 	if ok && g.Rules.Assigned {

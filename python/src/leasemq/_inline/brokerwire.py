@@ -108,9 +108,9 @@ def find_answer(job: JobRef) -> bytes:
     return history._FOUND.pack(state, job.id, 0, offset, 0, 0) + short(job.topic.encode()) + bytes(4)
 
 
-def peek_answer(job: JobRef, tag: str) -> bytes:
-    """The record has only the id and the tag."""
-    encoded = wire.encode_message(Message(b"", tag=tag))
+def peek_answer(job: JobRef, message: Message) -> bytes:
+    """The record has only the id, the tag and the properties."""
+    encoded = wire.encode_message(Message(b"", tag=message.tag, properties=message.properties))
     record = bytes(history._RECORD_ID.start) + job.id + encoded.head + encoded.rest
     return bytes(16) + struct.pack("<IIII", 1, 0, len(record), len(record)) + record
 

@@ -289,7 +289,7 @@ class _Store:
         if request.opcode == wire.FIND_MESSAGE:
             return brokerwire.find_answer(jobs[0].answer().job if jobs else JobRef())
         if request.opcode == wire.PEEK:
-            return brokerwire.peek_answer(jobs[0].answer().job, jobs[0].message.tag)
+            return brokerwire.peek_answer(jobs[0].answer().job, jobs[0].message)
         if request.opcode == wire.LIST_STEPS:
             return brokerwire.steps_answer(jobs[0].steps.rows())
         return brokerwire.attempts_answer(jobs[0].traceback)

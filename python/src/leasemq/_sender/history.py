@@ -128,6 +128,19 @@ def has_tag(
     return stored_tag == tag and (token is None or is_same_token(token, stored_token))
 
 
+def read_token(job: JobRef, patience: float) -> Generator[Request | str, bytes, None]:
+    """Yields the token of the job's message, or "". Raises JobNotFound if the message cannot be read."""
+    _, record = yield from _read_record(job, time.monotonic() + patience)
+    if not record:
+        raise not_found(job)
+    yield _parse_record(record)[2]
+
+
+def with_token(message_id: str, token: str | None) -> str:
+    """Returns the id of a Django result."""
+    return f"{message_id}.{token}" if token else message_id
+
+
 def is_same_token(given: str, stored: str) -> bool:
     """Compares two tokens in constant time."""
     return hmac.compare_digest(given.encode(errors="replace"), stored.encode())

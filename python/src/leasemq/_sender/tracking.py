@@ -70,7 +70,8 @@ def job_ref(job: Sent | str | None, topic: str, unique_key: str, group: str) -> 
     if not isinstance(job, Sent | str):
         raise TypeError(f"job must be a message id or the result of send, not {type(job).__name__}")
     id, shard = (job.id, job.shard) if isinstance(job, Sent) else (job, "")
-    id = id.partition(".")[0]  # the id of a Django result ends with a token
+    if "." in id and jobwire.is_id(id.partition(".")[0]):  # these calls check no token, so they must not seem to
+        raise ValueError("this is the id of a Django result; use leasemq.django.job(task, id), which checks its token")
     return JobRef(jobwire.parse_id(id), topic=topic, group=group, shard=shard)
 
 
@@ -196,12 +197,33 @@ def follow(job: JobRef, end_by: float, patience: float) -> Steps[Chunk]:
         )
 
 
-def cancel(job: JobRef, patience: float) -> Steps[bool]:
+def cancel_task(job: JobRef, patience: float) -> Steps[bool]:
+    """Cancels a job in the group that has its topic's name. A delayed job is in no group yet, and is recalled."""
+    try:
+        yield from cancel(job._replace(group=job.topic), patience)
+    except Refused as error:
+        if error.status == "NOT_ALLOWED":  # the right to cancel in the topic does not allow naming a group
+            yield from cancel(job, patience)
+            return
+        if error.status not in ("INVALID", "GROUP_NOT_FOUND"):
+            raise
+        place = yield from history._find(job, time.monotonic() + patience)
+        if error.status == "GROUP_NOT_FOUND" and place.state == jobwire.QUEUED:
+            why = f"the group {job.topic} does not read the topic {job.topic} yet, so the job was not cancelled"
+            raise Refused(error.status, f"{why}; start a worker, and cancel again") from None
+        yield from cancel(job, patience, needed_group=job.topic)
+
+
+def cancel(job: JobRef, patience: float, needed_group: str = "") -> Steps[bool]:
+    """Yields whether the job is now cancelled. With ``needed_group``, the other groups do not count for that."""
     answer_by = time.monotonic() + patience
     while True:
         answer = jobwire.parse_cancel((yield Request(wire.CANCEL, jobwire.cancel_request(job), answer_by)))
         if answer.place == jobwire.UNKNOWN:
             raise jobwire.not_found(job)
+        if answer.place == jobwire.QUEUED and needed_group and not job.group:
+            job = job._replace(group=needed_group)
+            continue
         if answer.place != jobwire.DELAYED:
             break
         if job.group:

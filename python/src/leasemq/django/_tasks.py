@@ -19,7 +19,7 @@ from django.utils import timezone
 
 from .._definition import CannotRun
 from .._message import to_json
-from .._sender.history import TOKEN
+from .._sender.history import TOKEN, with_token
 from ._modules import import_task_modules
 
 HAS_STEPS = "_leasemq_has_steps"  # an attribute of the function, because Task.using keeps only Django's fields
@@ -48,8 +48,7 @@ def find(path: str) -> Task | None:
 
 def result_id(message_id: str, properties: Mapping[str, str] | None) -> str:
     """Returns the id of a message's TaskResult, which may appear in a URL. Other senders' messages have no token."""
-    token = (properties or {}).get(TOKEN)
-    return f"{message_id}.{token}" if token else message_id
+    return with_token(message_id, (properties or {}).get(TOKEN))
 
 
 def new_result(task: Task, id: str, alias: str, args: Any, kwargs: Any, enqueued_at: datetime | None) -> TaskResult:
