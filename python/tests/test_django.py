@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import shutil
 import subprocess
 import sys
@@ -19,6 +20,7 @@ from django.core.management import CommandError, call_command
 from django.tasks import default_task_backend, signals
 from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist, TaskResultMismatch
 from django.test import override_settings
+from django.urls.converters import SlugConverter
 
 import leasemq
 from leasemq._sender import history
@@ -327,8 +329,9 @@ def test_a_guessed_id_finds_no_result(site):
     site.drain()
     assert fresh(other).return_value == [["secret"], {}]
     assert len(other.id) < 64  # Django's limit
-    message_id, own_token = other.id.partition(".")[0], own.id.partition(".")[2]
-    for guess in (message_id, f"{message_id}.", f"{message_id}.{own_token}", f"{message_id}.\u00fc"):
+    message_id, own_token = other.id.partition("_")[0], own.id.partition("_")[2]
+    assert re.fullmatch(SlugConverter.regex, own.id)
+    for guess in (message_id, f"{message_id}_", f"{message_id}_{own_token}", f"{message_id}_\u00fc"):
         with pytest.raises(TaskResultDoesNotExist):
             tasks.echo.get_result(guess)
         job = leasemq.django.job(tasks.echo, guess)
@@ -369,6 +372,6 @@ def test_the_id_of_a_child_finds_its_result_in_every_attempt(site):
     assert leasemq.django.job(tasks.echo, child).wait(PATIENCE) == [["x"], {}]
     assert tasks.echo.get_result(child).return_value == [["x"], {}]
     with pytest.raises(TaskResultDoesNotExist):
-        tasks.echo.get_result(child.partition(".")[0])
+        tasks.echo.get_result(child.partition("_")[0])
     last, failed = leasemq.django.job(tasks.starter_of_a_failure, catcher.id).wait(PATIENCE)
     assert (tasks.echo.get_result(last).args, tasks.act.get_result(failed).status) == (["y"], "FAILED")

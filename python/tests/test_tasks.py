@@ -186,7 +186,7 @@ def test_a_job_is_not_cancelled_while_only_another_group_reads_its_topic(broker)
 def test_calls_that_check_no_token_refuse_the_id_of_a_django_result():
     app, echo = echo_task(Any)
     with inline(app):
-        id = f"{echo.send(1).id}.anything"
+        id = f"{echo.send(1).id}_anything"
         for call in (lambda: app.wait(id), lambda: app.cancel(id), echo.job(id).wait, echo.job(id).cancel):
             with pytest.raises(ValueError, match=r"leasemq\.django\.job"):
                 call()

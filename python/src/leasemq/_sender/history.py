@@ -137,8 +137,14 @@ def read_token(job: JobRef, patience: float) -> Generator[Request | str, bytes, 
 
 
 def with_token(message_id: str, token: str | None) -> str:
-    """Returns the id of a Django result."""
-    return f"{message_id}.{token}" if token else message_id
+    """Returns the id of a Django result. It fits the path converter slug."""
+    return f"{message_id}_{token}" if token else message_id
+
+
+def split_token(result_id: str) -> tuple[str, str]:
+    """Undoes with_token."""
+    message_id, _, token = result_id.partition("_")
+    return message_id, token
 
 
 def is_same_token(given: str, stored: str) -> bool:

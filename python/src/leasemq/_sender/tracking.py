@@ -70,7 +70,8 @@ def job_ref(job: Sent | str | None, topic: str, unique_key: str, group: str) -> 
     if not isinstance(job, Sent | str):
         raise TypeError(f"job must be a message id or the result of send, not {type(job).__name__}")
     id, shard = (job.id, job.shard) if isinstance(job, Sent) else (job, "")
-    if "." in id and jobwire.is_id(id.partition(".")[0]):  # these calls check no token, so they must not seem to
+    message_id, token = history.split_token(id)
+    if token and jobwire.is_id(message_id):  # these calls check no token, so they must not seem to
         raise ValueError("this is the id of a Django result; use leasemq.django.job(task, id), which checks its token")
     return JobRef(jobwire.parse_id(id), topic=topic, group=group, shard=shard)
 

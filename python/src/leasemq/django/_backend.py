@@ -26,7 +26,7 @@ from .._errors import Error, JobNotFound, NoResult
 from .._message import Message, Priority, check_name
 from .._result import Result
 from .._sender import jobwire
-from .._sender.history import TOKEN, History, is_same_token, read_history
+from .._sender.history import TOKEN, History, is_same_token, read_history, split_token
 from . import _tasks
 from ._options import Options
 
@@ -140,7 +140,7 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
         app = self._options.app
         if app._stand_in:
             raise Error("inline does not imitate Django's get_result; test with one of Django's own backends")
-        message_id, _, token = str(result_id).partition(".")
+        message_id, token = split_token(str(result_id))
         try:
             id = jobwire.parse_id(message_id)
         except ValueError as error:

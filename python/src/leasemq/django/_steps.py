@@ -12,6 +12,7 @@ from .._definition import Definition, check_retries, check_switch
 from .._errors import Error
 from .._message import UNSTATED_PRIORITY
 from .._sender import jobwire, search
+from .._sender.history import split_token
 from .._stepvalues import codec_of_type
 from .._task import TaskJob, TaskMessage, _fields_of
 from . import _tasks
@@ -48,7 +49,7 @@ def job(task: tasks.Task, result_id: str, /) -> TaskJob[Any]:
     sent = _SentTask(task)
     options = sent.backend._options
     # The option may have changed since the task was enqueued, so the form of the id overrides it.
-    message_id, _, token = result_id.partition(".")
+    message_id, token = split_token(result_id)
     is_key = not jobwire.is_id(message_id) if options.outbox else search.is_token(result_id)
     found: TaskJob[Any] = TaskJob(options.app, sent, "" if is_key else message_id)
     found._is_confirmed = False
