@@ -96,6 +96,65 @@ func TestAStepOfAnUnrelatedBranchLeavesAFailureItsRetry(t *testing.T) {
 	})
 }
 
+func TestAStepThatBeginsBeforeTheHandlerWaitsLeavesAFailureItsRetry(t *testing.T) {
+	for _, suspends := range []bool{false, true} {
+		inBothWorlds(t, func(w *world) {
+			w.wantResult(w.start(func(ctx context.Context) (string, error) {
+				var g errgroup.Group
+				g.Go(func() error { return w.charge(ctx, 1) })
+				time.Sleep(5 * time.Millisecond)
+				_, err := w.run(ctx, "mail")
+				if suspends {
+					err = step.Sleep(ctx, "nap", nap)
+				}
+				return "shipped", cmp.Or(g.Wait(), err)
+			}), "shipped")
+			w.wantCount("charge", 2)
+		})
+	}
+}
+
+func TestABranchThatIsBetweenStepsLeavesTheHandlersFailureItsRetry(t *testing.T) {
+	inBothWorlds(t, func(w *world) {
+		w.wantResult(w.start(func(ctx context.Context) (string, error) {
+			var g errgroup.Group
+			packed, charged := make(chan error), make(chan struct{})
+			g.Go(func() error {
+				packed <- errorOf(w.run(ctx, "pack"))
+				<-charged
+				return errorOf(w.run(ctx, "label"))
+			})
+			err := cmp.Or(<-packed, w.charge(ctx, 1))
+			close(charged)
+			return "shipped", cmp.Or(g.Wait(), err)
+		}), "shipped")
+	})
+}
+
+func TestABranchThatFailedDuringAStepOfTheHandlerNeverRunsAfterItsCompensation(t *testing.T) {
+	for _, suspends := range []bool{false, true} {
+		inBothWorlds(t, func(w *world) {
+			w.wantResult(w.start(func(ctx context.Context) (string, error) {
+				var g errgroup.Group
+				g.Go(func() error { time.Sleep(time.Millisecond); return w.charge(ctx, 1) })
+				reserveErr := w.slow(ctx, "reserve", "reserve")
+				if err := g.Wait(); reserveErr != nil || !errors.Is(err, errDeclined) {
+					return "shipped", cmp.Or(reserveErr, err)
+				}
+				_, err := w.run(ctx, "release")
+				if suspends {
+					err = step.Sleep(ctx, "nap", nap)
+				} else if w.count("end") == 1 {
+					err = errors.New("the attempt fails after its compensation")
+				}
+				return "released", err
+			}), "released")
+			w.wantCount("charge", 1)
+			w.wantCount("release", 1)
+		})
+	}
+}
+
 func TestAJobThatWasSuspendedWithoutItsSavedFailureFinishes(t *testing.T) {
 	inBothWorlds(t, func(w *world) {
 		w.wantResult(w.start(func(ctx context.Context) (string, error) {

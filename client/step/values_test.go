@@ -51,6 +51,7 @@ func TestASavedValueFitsOnlyIfFieldsWereOnlyAddedOrOnlyRemoved(t *testing.T) {
 	}
 	resumeAs[struct{ Cents int }](t, object{"price": 5}, "value.price and lacks value.Cents")
 	resumeAs[struct{ Items []*cents }](t, object{"Items": []object{{"price": 5}}}, "value.Items[].price and lacks value.Items[].cents")
+	resumeAs[cents](t, object{"price": 9.99}, "value.price and lacks value.cents")
 	resumeAs[int](t, nil, "null is not a int")
 	resumeAs[struct{ Price, Tax int }](t, object{"price": 5}, "{5 0}")
 	resumeAs[struct{ Price }](t, object{"Price": 5, "Tax": 1}, "{{5}}")

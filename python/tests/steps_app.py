@@ -388,6 +388,93 @@ async def fails_beside_an_unrelated_branch() -> None:
         raise error
 
 
+@app.task(steps=True, retries=1)
+async def fails_in_a_task_that_it_awaits_later(shape: str) -> None:
+    has_failed, has_mailed = asyncio.Event(), asyncio.Event()
+
+    async def pay() -> None:
+        try:
+            await step.arun("charge", charge, 1)
+        finally:
+            has_failed.set()
+            if shape == "cleanup":
+                await has_mailed.wait()
+
+    async def nest() -> None:
+        await asyncio.gather(pay())
+
+    task = asyncio.create_task(nest() if shape == "nested" else pay())
+    await has_failed.wait()
+    await asyncio.sleep(SHORT)
+    await step.arun("mail", note, "mail")
+    has_mailed.set()
+    await task
+
+
+@app.task(steps=True, retries=1)
+async def fails_while_a_task_is_between_steps() -> None:
+    has_failed = asyncio.Event()
+
+    async def pack() -> None:
+        await has_failed.wait()
+        await step.arun("pack", note, "pack")
+
+    task = asyncio.create_task(pack())
+    try:
+        await step.arun("charge", charge, 1)
+    finally:
+        has_failed.set()
+        await task
+
+
+@app.task(steps=True)
+async def compensates_a_task_that_failed_during_a_step(shape: str) -> str:
+    has_ended, errors = asyncio.Event(), []
+
+    async def pay() -> None:
+        try:
+            await step.arun("charge", charge, 1)
+        except Declined as error:
+            errors.append(error)
+            if shape != "pool":
+                raise
+        finally:
+            has_ended.set()
+        if shape == "pool":
+            await asyncio.Event().wait()
+
+    task = asyncio.create_task(pay())
+    await step.arun("reserve", has_ended.wait)
+    await (has_ended.wait() if shape == "pool" else asyncio.gather(task, return_exceptions=True))
+    if errors:
+        release = step.arun("release", note, "release")
+        await (asyncio.gather(release) if shape == "new task" else release)
+    task.cancel()
+    if note("end") == 1:
+        raise ConnectionError("the attempt fails after its compensation")
+    return "released" if errors else "shipped"
+
+
+@app.task(steps=True, retries=1)
+def fails_in_a_thread(compensates: bool) -> str:
+    has_begun = threading.Event()
+
+    def pay() -> None:
+        has_begun.set()
+        charge(1)
+
+    with ThreadPoolExecutor() as pool:
+        paying = pool.submit(contextvars.copy_context().run, step.run, "charge", pay)
+        step.run("reserve", lambda: has_begun.wait() and time.sleep(SHORT))
+        step.run("mail", note, "mail")
+    if compensates and paying.exception():
+        step.run("release", note, "release")
+        step.sleep("nap", SHORT)
+        return "released"
+    paying.result()
+    return "shipped"
+
+
 @app.task(steps=True)
 def resumes_without_a_saved_failure() -> None:
     if note("start") > 1:  # the first attempt stores what 0.10 did

@@ -245,10 +245,36 @@ def test_a_loop_can_call_a_failed_step_again_with_the_same_key(world):
 
 
 @pytest.mark.filterwarnings("ignore:.*not saved")
-@pytest.mark.parametrize("task", [tasks.fails_beside_an_unrelated_branch, tasks.resumes_without_a_saved_failure])
+@pytest.mark.parametrize(
+    "task",
+    [
+        tasks.fails_beside_an_unrelated_branch,
+        tasks.fails_while_a_task_is_between_steps,
+        tasks.resumes_without_a_saved_failure,
+    ],
+)
 def test_neither_an_unrelated_branch_nor_a_replayed_step_saves_a_failure(world, task):
     world.finish(job := task.send())
     assert events(job.id)["charge"] == 2
+
+
+@pytest.mark.filterwarnings("ignore:.*not saved")
+@pytest.mark.parametrize("shape", ["plain", "nested", "cleanup"])
+def test_a_failure_that_the_job_has_not_awaited_keeps_its_retry(world, shape):
+    world.finish(job := tasks.fails_in_a_task_that_it_awaits_later.send(shape))
+    assert [events(job.id)[name] for name in ("charge", "mail")] == [2, 1]
+
+
+@pytest.mark.parametrize("shape", ["plain", "new task", "pool"])
+def test_a_task_that_failed_during_a_step_never_runs_after_its_compensation(world, shape):
+    assert world.finish(job := tasks.compensates_a_task_that_failed_during_a_step.send(shape)) == "released"
+    assert [events(job.id)[name] for name in ("charge", "release")] == [1, 1]
+
+
+@pytest.mark.parametrize(("compensates", "result", "charges"), [(False, "shipped", 2), (True, "released", 1)])
+def test_the_failure_of_a_thread_is_retried_unless_it_is_compensated(world, compensates, result, charges):
+    assert world.finish(job := tasks.fails_in_a_thread.send(compensates)) == result
+    assert events(job.id)["charge"] == charges
 
 
 def test_only_the_last_try_raises_and_every_replay_raises_the_same(world):

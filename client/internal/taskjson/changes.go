@@ -78,11 +78,14 @@ type removedField struct {
 }
 
 // mayReplace reports whether the field can be the new place of a value. A field that is omitted when it is empty need not
-// be new at all, so it counts only if the value fits it.
+// be new at all, so it counts only if the value fits it. Any number fits a numeric field, whose unit may have changed.
 func (f *addedField) mayReplace(value any) bool {
 	tag := f.Tag.Get("json")
 	if !strings.Contains(tag, ",omit") || strings.Contains(tag, ",string") {
 		return true
+	}
+	if _, isNumber := value.(json.Number); isNumber {
+		value = 0
 	}
 	text, _ := json.Marshal(value)
 	return value != nil && Decode(text, reflect.New(f.Type).Interface()) == nil

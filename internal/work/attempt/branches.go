@@ -39,6 +39,7 @@ type branches struct {
 	numInBranches           int       // those of them outside the handler's goroutine
 	busyAt                  time.Time // when a step last ended
 	progressAt              time.Time // the same, but without replays that no failure has waited for
+	handlerBusyAt           time.Time // when a step last ended in the handler's goroutine
 
 	failed, starting barrier // for the steps that have failed, and for new ones
 	numReplaying     int     // the failures in awaitEarlierSteps
@@ -68,19 +69,23 @@ type barrier struct{ numWaiting, openings int }
 // Call is one call of a step by a Go handler.
 type Call struct {
 	*Attempt
-	stepCtx                                context.Context
-	name                                   string
-	isNew, isCancellable, isBusy, inBranch bool
+	stepCtx                      context.Context
+	name                         string
+	goroutine                    string // empty for the handler's
+	isNew, isCancellable, isBusy bool
 }
 
 // BeginCall waits until a step may begin. ctx is the step's context, and inBranch says that the goroutine is not the
 // handler's. Unless BeginCall returns an error, the caller must call End.
 func (a *Attempt) BeginCall(ctx context.Context, name string, inBranch bool) (*Call, error) {
-	c, b := &Call{Attempt: a, stepCtx: ctx, name: name, inBranch: inBranch, isCancellable: inBranch && ctx.Done() != a.ctx.Done()}, &a.branches
+	c, b := &Call{Attempt: a, stepCtx: ctx, name: name, isCancellable: inBranch && ctx.Done() != a.ctx.Done()}, &a.branches
+	if inBranch {
+		c.goroutine = goroutineID()
+	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	b.noteCall(name)
-	a.plain.noteCall(name, inBranch)
+	a.plain.noteCall(name, c.goroutine)
 	if b.numReplaying > 0 {
 		a.changed.Broadcast()
 	}
@@ -219,7 +224,10 @@ func (c *Call) Save(name string, value []byte, ran time.Duration) ([]byte, error
 
 // Fail is Attempt.Fail for this step. A function that the job's code has cancelled, as an errgroup does, has no failure to save.
 func (c *Call) Fail(name string, try FailedTry) error {
-	try.inBranch, try.wasCancelled = c.inBranch, c.stepCtx.Err() == context.Canceled
+	try.goroutine, try.wasCancelled = c.goroutine, c.stepCtx.Err() == context.Canceled
+	if c.goroutine != "" && c.canSavePlainFailure(&try) {
+		c.awaitIdleHandler(try.Ran)
+	}
 	return c.Attempt.Fail(name, try)
 }
 
@@ -248,8 +256,11 @@ func (c *Call) setBusy(isBusy bool) {
 	if b.numBusy += change; c.isCancellable {
 		b.numCancellable += change
 	}
-	if c.inBranch {
+	if c.goroutine != "" {
 		b.numInBranches += change
+	} else if !isBusy {
+		b.handlerBusyAt = b.busyAt
+		c.changed.Broadcast()
 	}
 	if b.numBusy == 0 {
 		c.changed.Broadcast()

@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
+	"time"
 
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -13,12 +15,14 @@ import (
 // This file saves the failure of a plain step, which has no tries of its own, when the job's code goes on to another step.
 // That step may be a compensation, so the failed function must not run again.
 //
-// A step of an unrelated branch saves nothing, because the failure may still be on its way to a retry of the job.
+// A step saves only the failures that its caller can know of, because any other is still on its way to a retry of the job.
+// Go does not show whether the handler has read a branch's error, so that error stays in its step until the handler waits.
 
 // plainFailures is guarded by Attempt.mu.
 type plainFailures struct {
 	pending []*pendingFailure
 	spent   map[string]bool // the steps whose failure is pending or saved
+	callers map[string]bool // the branches that have called a step
 }
 
 // pendingFailure is a failure that the next step of its branch will save.
@@ -27,9 +31,8 @@ type pendingFailure struct {
 	save       plumbing.StepChange
 	followedBy []string
 
-	goroutine string // empty for the handler's
-	// isBesideOtherSide says that a step was in progress in the handler's goroutine if the failure is in a branch, or the reverse.
-	isBesideOtherSide bool
+	goroutine      string // empty for the handler's
+	isBesideBranch bool   // a step was in progress in a branch
 }
 
 func (p *plainFailures) spend(step string) {
@@ -39,29 +42,50 @@ func (p *plainFailures) spend(step string) {
 	p.spent[step] = true
 }
 
+// awaitIdleHandler delays the failure of a branch until the handler has been outside steps for reactionTime. The steps
+// that the handler begins meanwhile cannot be reactions to that failure, and any later one counts as such.
+func (c *Call) awaitIdleHandler(ran time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	b, failedAt := &c.branches, time.Now()
+	c.awaitBarrier(c.ctx, new(barrier), func() time.Duration {
+		switch {
+		case c.shouldStopWaiting(failedAt):
+			return 0
+		case b.numBusy > b.numInBranches:
+			return WaitCheckInterval
+		}
+		return reactionTime - min(time.Since(b.handlerBusyAt), ran+time.Since(failedAt))
+	})
+}
+
+// canSavePlainFailure reports whether a later step may save the try.
+func (a *Attempt) canSavePlainFailure(try *FailedTry) bool {
+	return !try.SavesFailure && !try.wasCancelled && a.ctx.Err() == nil && clienthook.Of(a.d).StepSupport().HasRecovery
+}
+
 // notePlainFailure needs a.mu.
-func (a *Attempt) notePlainFailure(f *failure, inBranch bool) {
-	p := &pendingFailure{failure: f, save: f.changes[0], isBesideOtherSide: a.branches.numInBranches > 0}
-	if inBranch {
-		p.goroutine, p.isBesideOtherSide = goroutineID(), a.branches.numBusy > a.branches.numInBranches
-	}
+func (a *Attempt) notePlainFailure(f *failure, goroutine string) {
+	p := &pendingFailure{failure: f, save: f.changes[0], goroutine: goroutine, isBesideBranch: a.branches.numInBranches > 0}
 	p.save.Op = protocol.SaveFailure
 	a.plain.pending = slices.DeleteFunc(a.plain.pending, func(old *pendingFailure) bool { return old.step == f.step })
 	a.plain.pending = append(a.plain.pending, p)
 	a.plain.spend(f.step)
 }
 
-// noteCall finds the failures that the calling goroutine knows of: its own, and those that cross between the handler's
-// goroutine and a branch while the receiving side has no step in progress.
-func (p *plainFailures) noteCall(step string, inBranch bool) {
-	goroutine := ""
-	if inBranch && len(p.pending) > 0 {
-		goroutine = goroutineID()
-	}
+// noteCall finds the failures that a goroutine can know of. The handler knows of all. A branch knows of its own, and of
+// those of the handler if it is new and was not started beside other branches.
+func (p *plainFailures) noteCall(step, goroutine string) {
 	for _, f := range p.pending {
-		if f.goroutine == goroutine || (f.goroutine == "" || goroutine == "") && !f.isBesideOtherSide {
+		if goroutine == "" || f.goroutine == goroutine || f.goroutine == "" && !f.isBesideBranch && !p.callers[goroutine] {
 			f.followedBy = append(f.followedBy, step)
 		}
+	}
+	if goroutine != "" {
+		if p.callers == nil {
+			p.callers = map[string]bool{}
+		}
+		p.callers[goroutine] = true
 	}
 }
 

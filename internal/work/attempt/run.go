@@ -123,7 +123,8 @@ type FailedTry struct {
 	Retries      *int
 	HadNoTime    bool // its deadline had passed before it began, so it was not a try
 
-	inBranch, wasCancelled bool
+	goroutine    string
+	wasCancelled bool
 }
 
 // ErrRetrying is matched by the outcome of an attempt in which a step with SavesFailure has failed, and has a retry left.
@@ -153,8 +154,8 @@ func (a *Attempt) Fail(name string, try FailedTry) error {
 	}
 	switch a.failures.add(f); {
 	case !try.SavesFailure:
-		if !try.wasCancelled && a.ctx.Err() == nil && clienthook.Of(a.d).StepSupport().HasRecovery {
-			a.notePlainFailure(f, try.inBranch)
+		if a.canSavePlainFailure(&try) {
+			a.notePlainFailure(f, try.goroutine)
 		}
 		return nil
 	case f.wasLastTry:

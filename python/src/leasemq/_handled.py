@@ -1,18 +1,59 @@
-"""The failures of plain run steps, which the next step of their branch saves, as package attempt does in Go."""
+"""The failures of plain run steps. A step saves those that its caller can know of, as package attempt does in Go."""
 
 from __future__ import annotations
 
 import asyncio
+import gc
 import threading
+import time
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
-from typing import NamedTuple
+from contextvars import ContextVar
+from typing import Any, NamedTuple
+from weakref import WeakSet
+
+REACTION_SECONDS = 0.1
+"""How long the code between two steps may take."""
+
+# The marks of the failures that this branch has got, or that its creator had got before it started this branch.
+_known: ContextVar[frozenset[object]] = ContextVar("leasemq_failures", default=frozenset())
 
 
 class _Pending(NamedTuple):
-    branch: object  # None for the job's own function
-    is_beside_other_side: bool  # a step was in progress in the job's function if this is a branch, or the reverse
+    mark: object
+    carriers: list[Any]  # the asyncio task that has failed, and then the futures that pass its outcome on
+    older_tasks: WeakSet[Any]
+
+    def has_reached(self, branch: object) -> bool:
+        """Reports whether the job's function, a task that awaits the failure, or a new task can have read it."""
+        if branch in self.carriers:
+            return not any(map(self._holds_error, self.carriers[: self.carriers.index(branch)]))
+        is_new = bool(self.carriers) and isinstance(branch, asyncio.Task) and branch not in self.older_tasks
+        return (branch is None or is_new) and not any(map(self._holds_error, self.carriers))
+
+    def _holds_error(self, future: Any) -> bool:
+        if future.done():
+            return bool(getattr(future, "_log_traceback", False))  # nothing has retrieved its exception
+        if not isinstance(future, asyncio.Task) or getattr(future, "_fut_waiter", None) in self.carriers:
+            return True
+        coroutine: object = future.get_coro()
+        while (
+            coroutine
+        ):  # a coroutine that awaits in ``finally`` or ``__aexit__`` refers to the error that it will raise
+            if any(isinstance(referent, Exception) for referent in gc.get_referents(coroutine)):
+                return True
+            coroutine = getattr(coroutine, "cr_await", None)
+        return False
+
+
+def futures_of(callback: Any) -> list[asyncio.Future[Any]]:
+    """Returns what a callback wakes: a task, the parent of a TaskGroup, or the future of a gather, wait or wait_for."""
+    owner = getattr(callback, "__self__", None)
+    candidates = [owner, getattr(owner, "_parent_task", None), *getattr(callback, "args", ())]
+    for cell in getattr(callback, "__closure__", None) or ():
+        with suppress(ValueError):  # the cell is empty
+            candidates.append(cell.cell_contents)
+    return [candidate for candidate in candidates if asyncio.isfuture(candidate)]
 
 
 def _current_branch() -> object:
@@ -31,7 +72,8 @@ class PlainFailures:
         self._pending: dict[str, _Pending] = {}
         self._spent: set[str] = set()  # the steps whose failure is pending or saved
         self._previous: dict[str, str] = {}  # for a repeated call, the one before it
-        self._busy: list[object] = []  # the branches that are in a step
+        self._is_root_in_step = False
+        self._root_step_ended_at = 0.0
 
     def note_root(self) -> None:
         self._root = _current_branch()
@@ -50,22 +92,37 @@ class PlainFailures:
 
     def begin_step(self) -> Callable[[], None]:
         """Returns the function that ends the step."""
-        self._busy.append(branch := self._branch())
-        return partial(self._busy.remove, branch)
+        if self._branch() is not None:
+            return lambda: None
+        self._is_root_in_step = True
+        return self._end_root_step
+
+    def _end_root_step(self) -> None:
+        self._root_step_ended_at, self._is_root_in_step = time.monotonic(), False
+
+    def must_delay_failure(self, began: float) -> bool:
+        """Nothing shows whether the job's function has read a thread's error, so that error waits until it is idle."""
+        if not isinstance(self._branch(), int):
+            return False
+        return self._is_root_in_step or time.monotonic() - max(began, self._root_step_ended_at) < REACTION_SECONDS
 
     def note_failure(self, name: str) -> None:
-        branch = self._branch()
+        """Is called just before the error leaves the step."""
+        branch, mark = self._branch(), object()
+        carriers: list[Any] = [branch] if isinstance(branch, asyncio.Task) else []
+        for future in carriers:
+            for callback, _ in getattr(future, "_callbacks", None) or ():
+                carriers += [f for f in futures_of(callback) if f is not self._root and f not in carriers]
         with self._lock:
-            self._pending[name] = _Pending(branch, any((b is None) != (branch is None) for b in self._busy.copy()))
+            self._pending[name] = _Pending(mark, carriers, WeakSet(asyncio.all_tasks() if carriers else ()))
+            _known.set(_known.get().intersection(failure.mark for failure in self._pending.values()) | {mark})
         self.spend(name)
 
     def spend(self, name: str) -> None:
         self._spent.add(name)
 
     def followed_by(self, step: str, caught: str) -> list[str]:
-        """Returns the failures that the caller knows of: its own, the one that it has ``caught``, and those that cross
-        between the job's function and a branch while the receiving side has no step in progress.
-        """
+        """Returns the failures that the caller can know of. It is handling the one that it has ``caught``."""
         if not self._pending:
             return []
         branch = self._branch()
@@ -73,9 +130,9 @@ class PlainFailures:
             return [
                 name
                 for name, failure in self._pending.items()
-                if failure.branch == branch
+                if failure.mark in _known.get()
                 or name in (caught, self._previous.get(step))
-                or (None in (branch, failure.branch) and not failure.is_beside_other_side)
+                or failure.has_reached(branch)
             ]
 
     def note_reported(self, names: list[str], unsaved: list[str]) -> None:

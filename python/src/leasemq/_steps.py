@@ -13,6 +13,7 @@ import math
 import queue
 import sys
 import threading
+import time
 import uuid
 from collections import deque
 from collections.abc import Callable, Generator, Iterator, Mapping
@@ -41,6 +42,7 @@ MAX_NAME_BYTES = 255
 MAX_VALUE_BYTES = 256 << 10
 TIMEOUT_TYPE = "timeout"  # the error_type of a function that has exceeded its timeout
 _AFTER_RETURN = "a step was called after its job had returned; wait for the threads and tasks that it starts"
+_IDLE_POLL_SECONDS, _REPORT_WAIT_SECONDS = 0.02, 1
 _MAX_KEPT_ERRORS = 32  # their tracebacks keep the variables of their functions
 
 
@@ -304,12 +306,23 @@ class Steps:
 
     def fail_unsaved(self, name: str, error: BaseException, fields: Line) -> Exchange[None]:
         """Ends a plain run step whose function has failed or was cancelled."""
-        if self._saves_handled and not isinstance(error, asyncio.CancelledError):
-            self.plain.note_failure(name)
         self._unsaved_errors.append((error, name, bool(self._job and self._job.is_last_attempt)))
         self.abandon(name, "fail", **fields)
         yield None  # the tasks that were started together with this one do not follow its failure
+        if self._saves_handled and not isinstance(error, asyncio.CancelledError):
+            self._await_idle_root(fields["duration_ms"] / 1000)
+            self.plain.note_failure(name)
         self.note_failure(name)
+
+    def _await_idle_root(self, ran_seconds: float) -> None:
+        has_stalled = threading.Event()
+        failed_at = reported_at = time.monotonic()
+        while self.plain.must_delay_failure(failed_at - ran_seconds) and not (self._stop or self.busy.is_closed):
+            if has_stalled.wait(_IDLE_POLL_SECONDS) or self._job is None:
+                return
+            if (now := time.monotonic()) - reported_at >= _REPORT_WAIT_SECONDS:
+                reported_at = now
+                self.report_wait(now - failed_at, has_stalled.set)
 
     def report_escape(self, error: BaseException | None) -> None:
         """Names the step whose failure has ended the job's code with this error, if there is one."""

@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 
 from .._busysteps import StallWatch
 from .._children import Failed
+from .._handled import REACTION_SECONDS
 from .._job import running_job
 from .._steps import Steps
 from .steprun import running_step
@@ -22,7 +23,6 @@ from .tasktree import TaskTree
 _T = TypeVar("_T")
 
 _TURNS = 16  # of the event loop, in which a branch gets from one step to the next, also through nested tasks
-_REACTION_SECONDS = 0.1
 _REPLAY_PATIENCE_SECONDS = 3  # for stored steps, which a deployment may have removed from the code
 _REPLAY_POLL_SECONDS = 0.005  # a thread can reach a stored step too
 
@@ -210,14 +210,14 @@ class Branches:
     def _on_rest(self) -> None:
         if self._failed:  # a branch that is outside steps may still have stored ones to replay
             are_all_waiting = self._tree.count_open_branches() == len(self._failed) + len(self._starting)
-            delay = _REACTION_SECONDS if self._listed and not are_all_waiting else 0
+            delay = REACTION_SECONDS if self._listed and not are_all_waiting else 0
             self._next = self._loop.call_later(delay, self._after_turns, self._raise_failures)
         elif self._num_early_failures:
             self._next = None
         elif self._steps.unreached and not self._steps.is_stopped:
             self._next = self._loop.call_later(_REPLAY_PATIENCE_SECONDS, self._after_turns, self._start_steps)
         else:
-            self._next = self._loop.call_later(_REACTION_SECONDS, self._after_turns, self._start_steps)
+            self._next = self._loop.call_later(REACTION_SECONDS, self._after_turns, self._start_steps)
 
     def _raise_failures(self) -> None:
         failed, self._failed, self._is_reacting = self._failed, {}, True

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from contextvars import Context
 from typing import Any
 from weakref import WeakMethod, WeakSet
 
+from .._handled import futures_of
 from .._job import running_job
 from .steprun import running_step
 
@@ -54,7 +54,7 @@ class TaskTree:
             if future in self._spared:
                 return True
             for callback in self._callbacks_of(future):
-                futures += [waiter for waiter in _futures_of(callback) if waiter not in futures]
+                futures += [waiter for waiter in futures_of(callback) if waiter not in futures]
         return False
 
     def has_other_tasks(self) -> bool:
@@ -101,7 +101,7 @@ class TaskTree:
 
     def _watch_gather(self, callback: Any) -> Iterator[asyncio.Future[Any]]:
         """Yields the future of the gather that has added a callback to its branches."""
-        for gather in _futures_of(callback):
+        for gather in futures_of(callback):
             if hasattr(gather, "_children"):
                 if not gather.done() and gather not in self._gathers:
                     self._gathers.add(gather)
@@ -132,13 +132,3 @@ def _awaited_by(task: Any) -> object:
             return argument
         coroutine = getattr(coroutine, "cr_await", None)
     return getattr(task, "_fut_waiter", None)
-
-
-def _futures_of(callback: Any) -> list[asyncio.Future[Any]]:
-    """Returns what a callback wakes: a task, the parent of a TaskGroup, or the future of a gather, wait or wait_for."""
-    owner = getattr(callback, "__self__", None)
-    candidates = [owner, getattr(owner, "_parent_task", None), *getattr(callback, "args", ())]
-    for cell in getattr(callback, "__closure__", None) or ():
-        with suppress(ValueError):  # the cell is empty
-            candidates.append(cell.cell_contents)
-    return [candidate for candidate in candidates if asyncio.isfuture(candidate)]
