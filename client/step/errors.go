@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/work/attempt"
@@ -31,8 +32,8 @@ type FailedError struct {
 	// Reason is the first 1,024 bytes of the error of the step's function, and ErrorType the name of its type, as %T prints it.
 	Reason, ErrorType string
 
-	badSignal error
-	isPlain   bool // the first attempt has got the function's own error
+	badSignal  error
+	replayedIn *attempt.Attempt // only for a plain step, whose first attempt has got the function's own error
 }
 
 func failedRun(name string, e *attempt.RunError) *FailedError {
@@ -81,12 +82,25 @@ func (e *FailedError) Error() string {
 // Is lets a replay of Run take the same branch as the attempt that got the function's own error. It reports whether the
 // text of target is one of the parts of Reason, which colons and line breaks separate.
 func (e *FailedError) Is(target error) bool {
-	if !e.isPlain || target == nil || target == ErrSuspended || target == client.ErrDuplicate {
+	if e.replayedIn == nil || target == nil || target == ErrSuspended || target == client.ErrDuplicate {
 		return false
 	}
 	parts := func(text string) string { return ": " + strings.ReplaceAll(text, "\n", ": ") + ": " }
-	return strings.Contains(parts(e.Reason), parts(target.Error()))
+	has := func(err error) bool { return strings.Contains(parts(e.Reason), parts(err.Error())) }
+	return has(target) || slices.ContainsFunc(fileErrors, func(errno syscall.Errno) bool { return errno.Is(target) && has(errno) })
 }
+
+// As reports false, because a replay of Run lacks the type of the function's own error. If the job therefore takes another path
+// than before, it is dead.
+func (e *FailedError) As(any) bool {
+	if e.replayedIn != nil {
+		e.replayedIn.NoteInspection(e.Step)
+	}
+	return false
+}
+
+// fileErrors match the errors of io/fs, whose texts differ from theirs.
+var fileErrors = []syscall.Errno{syscall.ENOENT, syscall.EEXIST, syscall.ENOTEMPTY, syscall.EACCES, syscall.EPERM}
 
 // Unwrap returns a client.ErrReject, and ErrTimeout after a time-out.
 func (e *FailedError) Unwrap() []error {

@@ -153,7 +153,8 @@ func run[T any](ctx context.Context, name string, f func(context.Context) (T, er
 	}
 	if failed, ok := err.(*attempt.RunError); ok {
 		e := failedRun(name, failed)
-		if e.isPlain = tries == nil; e.isPlain {
+		if tries == nil {
+			e.replayedIn = a.Attempt
 			a.NotePlainReplay(name)
 		}
 		return zero, a.Raise(e)

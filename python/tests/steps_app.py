@@ -957,3 +957,38 @@ def swallows_mistake(name: str) -> None:
 @app.task(steps=True)
 async def makes_async_mistake(name: str) -> None:
     await ASYNC_MISTAKES[name]()
+
+
+class ApiError(Exception):
+    status = 0
+
+    def __init__(self) -> None:
+        self.status, self.id, self.response = 404, "request-1", object()
+
+
+class FinalError(ValueError):
+    def __init_subclass__(cls) -> None:
+        raise TypeError("like pydantic's ValidationError, this class is final")
+
+
+def throw(kind: type[Exception]) -> None:
+    raise kind
+
+
+@app.task(steps=True)
+def inspects_failures(reads_response: bool) -> list:
+    seen = []
+    try:
+        step.run("remove", os.remove, "no such file")
+    except OSError as error:
+        seen.append(error.errno)
+    try:
+        step.run("validate", throw, FinalError)
+    except ValueError:
+        seen.append("invalid")
+    try:
+        step.run("get", throw, ApiError)
+    except ApiError as error:
+        seen += [error.status, error.id, reads_response and hasattr(error, "response")]
+    step.sleep("nap", SHORT)
+    return seen

@@ -1,6 +1,7 @@
 """The guarantees of steps that involve no crash. Each test runs against testing.inline and against a real broker."""
 
 import asyncio
+import errno
 import os
 import subprocess
 import sys
@@ -490,3 +491,8 @@ def test_keys_are_stable_and_distinct(world):
     assert [event for event in events(job.id) if event[8:9] == "-"] == keys[:1]
     of_child = leasemq._steps.key_of(job.id, {}, "tasks", "children", "0")  # leasemq work computes this one
     assert keys[3] == leasemq._steps.key_of(of_child, {}, "tasks", "")
+
+
+def test_a_replayed_failure_has_its_original_attributes_or_refuses_them(world):
+    assert world.finish(tasks.inspects_failures.send(False)) == [errno.ENOENT, "invalid", 404, "request-1", False]
+    assert "lacks the attribute 'response'" in world.death(tasks.inspects_failures.send(True)).error

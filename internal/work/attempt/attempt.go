@@ -15,6 +15,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -49,6 +50,8 @@ type Attempt struct {
 
 	// entering is held while a step begins, which may need requests. It is taken before mu.
 	entering sync.Mutex
+	// inspected is the argument of NoteInspection until the next step begins. It is atomic because errors.As may run under mu.
+	inspected atomic.Pointer[string]
 
 	mu         sync.Mutex
 	changed    sync.Cond // running, waiting, branches or finished has changed, or ctx has ended
@@ -209,6 +212,9 @@ func (a *Attempt) enter(name string, kind protocol.StepKind, despitePause bool) 
 		return nil, a.Decline(fmt.Errorf("step %q was saved as a %s, but is now a %s", name, s.Kind, kind))
 	case s == nil && full:
 		return nil, a.Reject("step %q: %s", name, protocol.JobIsFull)
+	}
+	if err := a.checkSamePath(name, s == nil); err != nil {
+		return nil, err
 	}
 	if _, err := a.saveFollowed(name, s == nil); err != nil {
 		return nil, err

@@ -124,6 +124,27 @@ func (a *Attempt) NotePlainReplay(name string) {
 	a.plain.spend(name)
 }
 
+// NoteInspection notes that the job's code has looked for a type in the replayed failure of a plain step, which has lost it.
+func (a *Attempt) NoteInspection(name string) { a.inspected.Store(&name) }
+
+// checkSamePath rejects a job that follows an inspection with a new step, although it has saved steps left to replay. It has
+// then chosen another path than the attempt that got the original error.
+func (a *Attempt) checkSamePath(next string, isNew bool) error {
+	failed := a.inspected.Swap(nil)
+	if failed == nil || !isNew {
+		return nil
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, s := range a.saved {
+		if s.Kind != protocol.StepSignal && s.Kind != protocol.StepRewind { // the job's code does not save these
+			return a.stopLocked(mistake("the replayed failure of step %q has led to the new step %q instead of the saved ones: "+
+				"errors.As does not find the original error in a replay, so inspect it inside the step's function", *failed, next))
+		}
+	}
+	return nil
+}
+
 // saveFollowed saves the failures that the step next follows. If that step is not new, an earlier attempt has got past them
 // without a saved failure. The job then continues as it has begun, and saveFollowed returns their names. The caller holds
 // a.entering.

@@ -145,25 +145,3 @@ class PlainFailures:
         self._root = None
         with self._lock:
             self._pending.clear()
-
-
-def qualified_name(kind: type) -> str:
-    return kind.__qualname__ if kind.__module__ == "builtins" else f"{kind.__module__}.{kind.__qualname__}"
-
-
-def with_original_class(failed: Exception, error_type: str, text: str) -> Exception:
-    """Makes a saved failure an instance of its original class too, so that the same ``except`` catches its replay."""
-    seen, classes = set(), [Exception]
-    while classes:
-        if (kind := classes.pop()) in seen or issubclass(kind, type(failed)):
-            continue
-        if qualified_name(kind) == error_type:
-            with suppress(Exception):  # the class cannot be extended, or not be created without arguments
-                both: type[Exception] = type(kind.__name__, (type(failed), kind), {"__str__": Exception.__str__})
-                error = both.__new__(both)
-                error.args = (text,)
-                vars(error).update(vars(failed))
-                return error
-        seen.add(kind)
-        classes += type.__subclasses__(kind)
-    return failed

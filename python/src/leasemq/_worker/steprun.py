@@ -13,12 +13,12 @@ from typing import Any, NamedTuple, NoReturn
 from .. import _children, _stepvalues
 from .._children import Failed, Timeout
 from .._errors import Duplicate, Error, Postpone, Reject, Retry
-from .._handled import qualified_name, with_original_class
 from .._job import Job, Link, _in_event_loop, running_job, step_retries
 from .._steps import TIMEOUT_TYPE, Exchange, Line, Mistake, Steps, acomplete, complete, timeout_fields
 from . import djangohooks, process
 from .call import Attempt, _shorten
 from .errorgroups import choose, first_unexpected, reason_of
+from .replayed import qualified_name, split_attributes, with_attributes, with_original_class
 
 _UNSAVED: Any = object()
 
@@ -198,7 +198,8 @@ class Run:
             if is_failure and self._tries:  # an interruption is not a try, and must not look like one
                 self._job._raise_if_cancelled()
         elif isinstance(chosen, asyncio.CancelledError) or (is_failure and not self._tries):
-            yield from steps.fail_unsaved(self._name, error, fields | {"error_type": qualified_name(type(shown))})
+            fields |= {"error_type": qualified_name(type(shown)), "error": with_attributes(fields["error"], shown)}
+            yield from steps.fail_unsaved(self._name, error, fields)
         elif not self._tries or not (is_failure or isinstance(chosen, Postpone)):
             steps.abandon(self._name)
         else:
@@ -211,7 +212,8 @@ class Run:
             self._raise_failed(reply)
 
     def _raise_failed(self, stored: Line) -> NoReturn:
-        name, error_type, error = self._name, stored.get("error_type", ""), stored.get("error", "")
+        name, error_type = self._name, stored.get("error_type", "")
+        error, attributes = split_attributes(stored.get("error", ""))
         if self._steps:
             self._steps.note_failure(name)
         if error_type == TIMEOUT_TYPE:
@@ -221,7 +223,7 @@ class Run:
         if self._tries or not self._steps:
             raise failed
         self._steps.plain.spend(name)
-        raise with_original_class(failed, error_type, error)
+        raise with_original_class(failed, error_type, error, attributes)
 
     def _save(self, value: object) -> Exchange[Any]:
         if not (steps := self._steps):
