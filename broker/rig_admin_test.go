@@ -2,7 +2,6 @@ package broker
 
 import (
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -36,17 +35,6 @@ func (c *conn) createGroup(name string, rules protocol.GroupRules) {
 func (c *conn) limit(topic string, ageMs, bytes uint64) {
 	c.r.t.Helper()
 	c.ok(protocol.OpPutTopic, 0, &protocol.PutTopicRequest{Name: topic, Rules: []protocol.TopicRuleValue{{Number: 1, Value: ageMs}, {Number: 2, Value: bytes}}}, nil)
-}
-
-// refusesLimits: a segment of an old format can't say that a topic has limits, and nobody is told that it has.
-func (r *rig) refusesLimits(topic string) {
-	r.t.Helper()
-	c := r.dial()
-	a := c.call(protocol.OpPutTopic, 0, &protocol.PutTopicRequest{Name: topic, Rules: []protocol.TopicRuleValue{{Number: 1, Value: 60_000}}})
-	var why protocol.ErrorBody
-	if err := why.Decode(a.body); err != nil || a.Status != protocol.StoreFull || !strings.Contains(why.Message, "a segment of an old format, which cannot store the limits of a topic") {
-		r.t.Errorf("%s: %s (%v)", a.Status, why.Message, err)
-	}
 }
 
 // groupRules are the rules of a group as the engine has them.

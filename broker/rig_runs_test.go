@@ -53,13 +53,3 @@ func (c *conn) withoutRuns(a answer) []byte {
 	}
 	return a.body
 }
-
-// issuesNoRuns checks that a pop from a new topic gets only receipts that every release accepts.
-func (r *rig) issuesNoRuns(topic string) {
-	c := r.dialWithRuns()
-	c.sendBodies(topic, "a", "b")
-	p := c.pop(popRequest(c.register(topic, "worker").Session, topic, 2))
-	if len(p.Rows) != 2 || protocol.HasStem(p.Rows[0].Receipt) {
-		r.t.Errorf("a log of an old format has the leases %+v", p.Rows)
-	}
-}
