@@ -184,7 +184,9 @@ func resultOf[R any](child *client.Step) (result R, err error) {
 	case !child.HasValue:
 		err = task.ErrNoResult
 	default:
-		err = taskjson.DecodeSaved(child.Value, &result)
+		if err = taskjson.CheckReadable[R](child.Value); err == nil {
+			err = taskjson.DecodeSaved(child.Value, &result)
+		}
 	}
 	return result, err
 }

@@ -63,6 +63,8 @@ type masked struct{ Number int }
 
 func (m masked) MarshalJSON() ([]byte, error) { return fmt.Appendf(nil, `{"n":%d}`, m.Number), nil }
 
+func (m *masked) UnmarshalJSON([]byte) error { return nil }
+
 func TestAValueThatWouldArriveChangedIsRefusedWithItsField(t *testing.T) {
 	type receipt struct{ Card masked }
 	inBothWorlds(t, func(w *world) {

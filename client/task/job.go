@@ -99,7 +99,7 @@ func (j *Job[R]) waitInto(ctx context.Context, result *R) error {
 	case !end.HasResult:
 		return ErrNoResult
 	}
-	if err := taskjson.DecodeValue(end.Result, result); err != nil {
+	if err := cmp.Or(taskjson.CheckReadable[R](end.Result), taskjson.DecodeValue(end.Result, result)); err != nil {
 		return fmt.Errorf("cannot decode the result of job %s: %w", cmp.Or(end.ID, j.ID), err)
 	}
 	return nil

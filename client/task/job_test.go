@@ -255,6 +255,9 @@ func TestASecondSignalFailsOnlyIfItsValueDiffers(t *testing.T) {
 		for range 2 {
 			check(t, job.Signal(t.Context(), "approved", true))
 		}
+		_, err := s.(task.Signaler).Signal(t.Context(), job.Ref(), "order", []byte(`{"b": 2.0, "a": "\u00e9"}`))
+		check(t, err)
+		check(t, job.Signal(t.Context(), "order", map[string]any{"a": "é", "b": 2}))
 		if err := job.Signal(t.Context(), "approved", false); !errors.Is(err, client.ErrSignalDiffers) {
 			t.Errorf("another value gives %v", err)
 		}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"reflect"
 	"sync"
 	"time"
 
@@ -120,7 +121,11 @@ func (w *worker) shouldWarn(name string) bool {
 
 // storeResult attaches a result, or the reason why it cannot be stored, to the ack of d.
 func storeResult[R any](w *worker, d *client.Delivery, result R) {
-	text, err := taskjson.EncodeResult(result)
+	encode := taskjson.EncodeResult[R]
+	if taskjson.HasWriteOnlyPart(reflect.TypeFor[R]()) { // a waiter in Go checks it instead
+		encode = func(result R) ([]byte, error) { return taskjson.Encode(&result, "result") }
+	}
+	text, err := encode(result)
 	if err != nil {
 		clienthook.Of(d).DiscardResult("cannot encode the result: " + err.Error())
 	} else {

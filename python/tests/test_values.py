@@ -32,7 +32,7 @@ from typing_extensions import TypedDict
 import leasemq
 from leasemq import step
 from leasemq._schema import Schemas
-from leasemq._stepvalues import codec_of_type
+from leasemq._stepvalues import codec_of_type, decode_saved, encode
 from leasemq.testing import inline
 
 NOW = datetime(2026, 12, 27, 1, 30, tzinfo=timezone.utc)
@@ -460,14 +460,94 @@ def test_the_nanoseconds_of_a_go_duration_are_not_read_as_seconds():
     assert decode(from_go, b"5000000000") == timedelta(seconds=5)
 
 
-def test_a_field_that_only_its_factory_sets_is_refused():
-    @dataclass
-    class Receipt:
-        cents: int
-        at: datetime = dataclasses.field(init=False, default_factory=datetime.now)
+@pytest.mark.parametrize("carry", [as_result, as_step_value])
+def test_a_large_number_for_a_timedelta_is_seconds(carry):
+    month = 30 * 86400
+    assert carry(timedelta, month) == timedelta(days=30)
+    plan = dataclasses.make_dataclass("Plan", [("waits", list[timedelta]), ("id", int)])
+    assert carry(plan, plan([month], 2**60 + 1)) == plan([timedelta(days=30)], 2**60 + 1)
 
-    with pytest.raises(leasemq.NoResult, match=r"result\.at would get a new value"):
-        as_result(Receipt, Receipt(7))
+
+@dataclass
+class Member:
+    id: int
+    nick: str | None = None
+
+
+class Login(pydantic.BaseModel):
+    id: int
+    token: pydantic.SecretStr = SECRET
+
+
+class Imported(pydantic.BaseModel):
+    name: str = ""
+
+    @pydantic.model_validator(mode="before")
+    @classmethod
+    def read_login(cls, given):
+        return given | {"name": given["login"]}
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value", "received"),
+    [
+        (Member, {"id": 1, "etag": "x"}, Member(1)),
+        (list[Member | None], [Member(2), {"id": 1, "etag": "x"}], [Member(2), Member(1)]),
+        (Total, {"etag": "x"}, Total()),
+        (Login, {"id": 1, "etag": "x"}, Login(id=1)),
+        (Imported, {"login": "ada"}, Imported(login="ada")),
+    ],
+)
+def test_a_dict_for_a_model_is_not_taken_for_a_renamed_field(annotation, value, received):
+    def fetch():
+        return value
+
+    fetch.__annotations__ = {"return": annotation}
+    app, child = returning(annotation, lambda _: value)
+    seen = []
+
+    @app.task(steps=True)
+    def parent() -> None:
+        values = step.run("fetch", fetch), step.call("child", child.message())
+        step.sleep("nap", "1d")
+        seen.extend(values)
+
+    with inline(app) as queue:
+        parent.send()
+        queue.drain(delayed=True)
+    assert seen == [received, received]
+
+
+def test_a_stored_dict_still_shows_a_rename_and_a_result_keeps_its_other_keys():
+    codec, given = codec_of_type(Member), {"id": 1, "etag": "x"}
+    saved, result = encode(codec, given), codec.encode_result(given)
+    assert result == b'{"id":1,"nick":null,"etag":"x"}'
+    grown = dataclasses.make_dataclass("Grown", [("age", int, 0)], bases=(Member,))
+    assert decode_saved(codec_of_type(grown), saved) == grown(1)
+    for data in (saved, result):
+        with pytest.raises(ValueError, match="lacks 'number'"):
+            decode_saved(codec_of_type(dataclasses.make_dataclass("Member", [("number", int, 0)])), data)
+
+
+@pytest.mark.parametrize("carry", [as_result, as_step_value])
+@pytest.mark.parametrize("decorate", [dataclass(frozen=True), pydantic.dataclasses.dataclass])
+def test_a_field_that_only_its_factory_sets_keeps_its_value(carry, decorate):
+    if decorate is pydantic.dataclasses.dataclass and Version(pydantic.VERSION) < Version("2.14"):
+        pytest.skip("the class keeps its own validator")
+
+    @decorate
+    class Receipt:
+        content: bytes
+        at: datetime = dataclasses.field(init=False, default_factory=datetime.now)
+        id: UUID = dataclasses.field(init=False, default_factory=uuid4)
+        lines: list[str] = dataclasses.field(init=False, default_factory=list)
+
+        def __post_init__(self):
+            self.lines.append("header")
+
+    receipt = Receipt(b"abc")
+    assert carry(Receipt, receipt) == receipt
+    assert carry(list[Receipt], [receipt]) == [receipt]
 
 
 @dataclass
@@ -483,12 +563,12 @@ class Listing:
 
 
 @pytest.mark.parametrize("carry", [as_result, as_step_value])
-@pytest.mark.parametrize("path", ["result.rows", "result.trace.rows"])
-def test_a_factory_must_not_replace_what_the_code_has_filled_in(carry, path):
-    with pytest.raises(leasemq.Error, match=r"result\.trace would get a new value"):
-        carry(Listing, listing := Listing())
-    (listing.trace if "trace" in path else listing).rows.append("a row")
-    with pytest.raises(leasemq.Error, match=path):
+def test_a_factory_must_not_replace_what_the_code_has_filled_in(carry):
+    listing = Listing()
+    listing.trace.rows.append("a row")
+    assert carry(Listing, listing) == listing
+    listing.rows.append("a row")
+    with pytest.raises(leasemq.Error, match=r"result\.rows"):
         carry(Listing, listing)
 
 

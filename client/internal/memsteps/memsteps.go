@@ -2,7 +2,6 @@
 package memsteps
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
 	"math"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
+	"github.com/leasemq/leasemq/internal/text/jsonvalue"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -273,7 +273,7 @@ func (s *Store) Signal(name, signalKey string, value []byte) (duplicate bool, er
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	key := rowKey{protocol.StepSignal, name, signalKey}
-	if earlier := s.byKey[key]; earlier != nil && !bytes.Equal(earlier.Value, value) {
+	if earlier := s.byKey[key]; earlier != nil && !jsonvalue.Equal(earlier.Value, value) {
 		return true, client.ErrSignalDiffers
 	} else if earlier != nil {
 		return true, nil

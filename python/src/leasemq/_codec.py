@@ -14,14 +14,14 @@ from types import NoneType, UnionType
 from typing import Any, Literal
 
 import pydantic
-from pydantic_core import SchemaSerializer, core_schema
+from pydantic_core import PydanticSerializationError, SchemaSerializer, SchemaValidator, core_schema
 from typing_extensions import NotRequired, TypedDict
 
 from ._compare import MASK, PLAIN, SEQUENCES, Items, describe, error_of, find_changes, find_generated, refuse_unwritable
 from ._iterators import IteratorReader, Models, with_item_writers
 from ._jsonrepair import JsonRepair
 from ._message import to_json
-from ._schema import Place, Schemas
+from ._schema import Place, Schemas, with_stamps_read
 
 _CONFIG = pydantic.ConfigDict(ser_json_bytes="base64", val_json_bytes="base64", ser_json_inf_nan="constants")
 
@@ -60,7 +60,7 @@ class Codec:
                 arguments[name] = (item for item in arguments[name])
         return arguments
 
-    def encode_result(self, result: object) -> bytes:
+    def encode_result(self, result: object, is_step: bool = False) -> bytes:
         """Refuses a result that would change its meaning.
 
         The work is done, so any other result is stored. Its waiter converts it, or gets an error from decode_result.
@@ -69,13 +69,38 @@ class Codec:
         fields = self._result
         given = fields.read_iterators({"result": result})
         in_base64: list[object] = []
-        data = fields.write(fields.encode(given, in_base64.append))
+        encoded = fields.mark_seconds(fields.encode(given, in_base64.append))
+        data = fields.write(encoded)
         losses: list[str] = []
         if in_base64 or fields.can_change(data):
             self._check_result(given, data, losses)
         if losses:
             raise TypeError(losses[0])
+        if data.count(b"{") > 1 and fields.has_misfit(given):
+            with contextlib.suppress(Exception):  # its reader reports what does not convert
+                data = self._unlike_renamed(encoded, data, is_step)
         return data.removeprefix(b'{"result":').removesuffix(b"}")
+
+    def _unlike_renamed(self, encoded: dict[str, Any], data: bytes, is_step: bool) -> bytes:
+        """Returns JSON for the same value that refuse_renamed_field accepts, such as for a dict in place of a model.
+
+        A step drops its unknown keys, so its type can still gain fields. A result gets the missing defaults instead,
+        because another program may read those keys. Either uses the other form if its own would change the value.
+        """
+        fields = self._result
+        if not fields.unknown_field(data):
+            return data
+        decoded = fields.received(data)
+        again = fields.encode(decoded)
+        if not is_step and not any(_added_keys(encoded, again, "")):
+            return data
+        generated = fields.changed_paths(decoded, fields.received(data))
+        for adds_keys in (not is_step, is_step):
+            with contextlib.suppress(Exception):  # the application's validators can raise anything
+                other = fields.write(_with_keys_of(encoded, again, adds_keys))
+                if fields.changed_paths(decoded, fields.received(other)) <= generated:
+                    return other
+        return data
 
     def _check_result(self, given: dict[str, Any], data: bytes, losses: list[str]) -> None:
         fields = self._result
@@ -104,7 +129,7 @@ class Codec:
         fields = self._result
         if b"{" not in data or not (unknown := fields.unknown_field(data := b'{"result":%b}' % data)):
             return
-        again = fields.encode(fields.read_iterators(fields.decode(data, Items)))
+        again = fields.encode(fields.received(data))
         if added := next(_added_keys(json.loads(data)["result"], again["result"], ""), None):
             raise ValueError(
                 f"it has the unknown field {unknown!r} and lacks {added!r}: if the field was renamed, keep the old name"
@@ -131,11 +156,13 @@ class _Fields:
         if self._has_iterables:  # this change does not reach into a model, whose class has its own schema
             config = typing.cast(core_schema.CoreConfig, _CONFIG)
             self._serializer = SchemaSerializer(with_item_writers(schemas.root), config)
-        self._repair = JsonRepair(schemas)
-        self._allows_changes = (
+        with_stamps = with_stamps_read(schemas) if is_result else None
+        self._repair = JsonRepair(Schemas(with_stamps) if with_stamps else schemas)
+        self.mark_seconds = self._repair.mark_seconds
+        self._allows_changes = bool(with_stamps) or (
             schemas.allow_changes() or schemas.have_bytes_outside_models() or self._repair.has_unreadable_keys
         )
-        self._validate_json = self._adapter.validator.validate_json
+        self._validate_json = (_new_validator(with_stamps) if with_stamps else self._adapter.validator).validate_json
 
     def can_change(self, data: bytes) -> bool:
         """Reports whether this JSON can arrive with another meaning. Masked secrets and replaced text leave marks."""
@@ -199,6 +226,22 @@ class _Fields:
         except TypeError as error:
             raise ValueError(str(error)) from None
 
+    def received(self, data: bytes) -> dict[str, Any]:
+        """Is like decode, but the values can be encoded and compared."""
+        return self.read_iterators(self.decode(data, Items))
+
+    def changed_paths(self, first: dict[str, Any], second: dict[str, Any]) -> set[str]:
+        return {str(c.path) for name in first for c in find_changes(self._places[name], first[name], second[name])}
+
+    def has_misfit(self, values: dict[str, Any]) -> bool:
+        """Reports whether the type has models, and a value has another type than its annotation. It builds no model."""
+        try:
+            if self._has_models:
+                self._serializer.to_python(self._unread(values), warnings="error")
+        except PydanticSerializationError:
+            return True
+        return False
+
     def unknown_field(self, data: bytes) -> str:
         try:
             self._validate_json(self._repair(data), extra="forbid" if self._unknown else None)
@@ -211,7 +254,7 @@ class _Fields:
     def round_trip(self, values: dict[str, Any]) -> tuple[bytes, dict[str, Any]]:
         """Returns the JSON of the values, and what its receiver gets."""
         data = self.write(self.encode(values))
-        return data, self.read_iterators(self.decode(data, Items))
+        return data, self.received(data)
 
     def find_garbled(self, given: dict[str, Any], received: dict[str, Any]) -> Iterable[str]:
         """Yields losses for values that do not fit their annotations, and that the receiver is meant to convert."""
@@ -256,7 +299,7 @@ class _Fields:
         if may_be_normalized and self.encode(received) == self.encode(self.round_trip(received)[1]):
             return None
         # A part that differs between two decodings, such as the current time, is not carried by the JSON.
-        again = self.read_iterators(self.decode(data, Items))
+        again = self.received(data)
         if generated := find_generated(place, received.get(name), again.get(name)):
             changes = [change for change in changes if str(change.path) not in generated]
             if changes and all(change.may_be_normalized for change in changes):
@@ -283,6 +326,25 @@ def _new_adapter(fields: dict[str, Any], config: pydantic.ConfigDict) -> pydanti
         problem = error.message.partition(". Set `arbitrary_types_allowed")[0]
         raise TypeError(f"an annotation has no JSON form: {problem}") from None
     return adapter
+
+
+def _new_validator(schema: core_schema.CoreSchema) -> SchemaValidator:
+    new: Any = partial(SchemaValidator, schema, typing.cast(core_schema.CoreConfig, _CONFIG))
+    try:
+        validator: SchemaValidator = new(_use_prebuilt=False)  # otherwise a model keeps the validator of its class
+    except TypeError:  # an older pydantic
+        validator = new()
+    return validator
+
+
+def _with_keys_of(saved: Any, again: Any, adds_keys: bool) -> Any:
+    """Returns the first of two JSON values with the keys that only the second has, or without those that it lacks."""
+    if isinstance(saved, dict) and isinstance(again, dict):
+        shared = {key: _with_keys_of(value, again[key], adds_keys) for key, value in saved.items() if key in again}
+        return again | saved | shared if adds_keys else shared
+    if isinstance(saved, list) and isinstance(again, list) and len(saved) == len(again):
+        return list(map(_with_keys_of, saved, again, repeat(adds_keys)))
+    return saved
 
 
 def _added_keys(saved: object, again: object, prefix: str) -> Iterator[str]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from decimal import Decimal
 from typing import Any, NamedTuple
@@ -57,7 +57,7 @@ class JsonRepair:
         """Raises ValueError for a number that would be rounded, or whose unit is unknown."""
         if self._has_durations and _MAYBE_AMBIGUOUS.search(data):
             with suppress(json.JSONDecodeError, UnicodeDecodeError, RecursionError):  # pydantic reports it
-                self._check_durations(json.loads(data), [self._schemas.root], "")
+                self._map_ambiguous(json.loads(data), [self._schemas.root], "", _refuse_duration)
         if not self.has_unreadable_keys and not (self._has_decimals and _MAYBE_INEXACT.search(data)):
             return data
         try:
@@ -66,28 +66,32 @@ class JsonRepair:
             return data  # pydantic reports it
         return json.dumps(self._repair(value, [self._schemas.root], "")).encode()
 
-    def _check_durations(self, value: object, schemas: list[Schema], path: str) -> None:
+    def mark_seconds(self, encoded: dict[str, Any]) -> Any:
+        """Adds a decimal point to each integer that stands for a timedelta, and that a reader would refuse."""
+        if not self._has_durations:
+            return encoded
+        return self._map_ambiguous(encoded, [self._schemas.root], "", lambda seconds, _: float(seconds))
+
+    def _map_ambiguous(self, value: Any, schemas: list[Schema], path: str, f: Callable[[int, str], float]) -> object:
+        """Replaces each duration whose unit is unknown with what ``f`` returns for it and its path."""
         if not isinstance(value, dict | list) and not (type(value) is int and abs(value) >= _MIN_AMBIGUOUS_DURATION):
-            return
+            return value
         layers: dict[int, Schema] = {}
         schemas = self._schemas.alternatives(schemas, layers)
         if any(layer["type"] in _READERS_OF_JSON for layer in layers.values()):
-            return  # the application knows the unit
+            return value  # the application knows the unit
         if isinstance(value, dict):
             models = [self._fields[id(schema)] for schema in schemas if id(schema) in self._fields]
+            members = {}
             for key, member in value.items():
                 inner = [model[key].schema for model in models if key in model] + _of_any_key(schemas)
-                self._check_durations(member, inner, f"{path}{key}.")
-        elif isinstance(value, list):
-            for i, item in enumerate(value):
-                self._check_durations(item, of_item(schemas, i), f"{path}{i}.")
-        elif "timedelta" in (types := {schema["type"] for schema in schemas}) and not (
-            types & {"int", "float", "any"} or any("serialization" in layer for layer in layers.values())
-        ):
-            raise ValueError(
-                f"{path[:-1]}: the integer may be seconds or Go's nanoseconds; send a task.Duration from Go, or"
-                " seconds with a decimal point"
-            )
+                members[key] = self._map_ambiguous(member, inner, f"{path}{key}.", f)
+            return members
+        if isinstance(value, list):
+            return [self._map_ambiguous(item, of_item(schemas, i), f"{path}{i}.", f) for i, item in enumerate(value)]
+        types = {schema["type"] for schema in schemas}
+        has_own_form = types & {"int", "float", "any"} or any("serialization" in layer for layer in layers.values())
+        return f(value, path[:-1]) if "timedelta" in types and not has_own_form else value
 
     def _repair(self, value: object, schemas: list[Schema], path: str) -> object:
         if not isinstance(value, dict | list | _Number):
@@ -116,6 +120,13 @@ class JsonRepair:
                 key = next((name for name in fields[0].read_as[:1] if name not in members), key)
             repaired[key] = self._repair(value, [field.schema for field in fields] + of_any_key, f"{path}{key}.")
         return repaired
+
+
+def _refuse_duration(_: int, path: str) -> float:
+    raise ValueError(
+        f"{path}: the integer may be seconds or Go's nanoseconds; send a task.Duration from Go, or seconds with a"
+        " decimal point"
+    )
 
 
 def _of_any_key(schemas: list[Schema]) -> list[Schema]:

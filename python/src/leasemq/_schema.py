@@ -11,6 +11,7 @@ ANY: Schema = {"type": "any"}
 NOT_SCHEMAS = ("metadata", "default", "serialization", "expected", "members")  # these hold the application's values
 _JSON_SCALARS = {"str", "int", "float", "bool", "none"}
 _DISTINCT_IN_JSON = {"str", "int", "bool", "uuid", "date"}
+_STAMPS = {"str", "bytes", "int", "float", "decimal", "uuid", "date", "time", "datetime", "timedelta"}
 
 
 class Schemas:
@@ -190,6 +191,38 @@ def fields_of(schema: Schema) -> Mapping[str, Schema]:
     """Returns the fields of a model, a dataclass or a TypedDict by name."""
     declared = schema["fields"]
     return declared if isinstance(declared, dict) else {field["name"]: field for field in declared}
+
+
+def with_stamps_read(schemas: Schemas) -> Any:
+    """Returns a schema that also reads the times and IDs which a factory gives to fields with init=False, or None."""
+    stamps = {
+        id(field)
+        for part in schemas.parts
+        if part["type"] == "dataclass"
+        for arguments in schemas.alternatives([part])
+        for field in arguments.get("fields", ())
+        if field.get("init") is False and _is_stamp(schemas, field, part.get("post_init", False))
+    }
+
+    def copy(schema: Any) -> Any:
+        if isinstance(schema, list | tuple):
+            return type(schema)(map(copy, schema))
+        if not isinstance(schema, dict):
+            return schema
+        kept = NOT_SCHEMAS if isinstance(schema.get("type"), str) else ()
+        new = {key: value if key in kept else copy(value) for key, value in schema.items()}
+        return new | {"init": True} if id(schema) in stamps else new
+
+    return copy(schemas.root) if stamps else None
+
+
+def _is_stamp(schemas: Schemas, field: Schema, has_post_init: bool) -> bool:
+    """A container or a counter starts empty in each decoding, because __post_init__ may fill it again."""
+    factory = field["schema"].get("default_factory")
+    types = {schema["type"] for schema in schemas.alternatives([field["schema"]])}
+    if factory is None or (has_post_init and isinstance(factory, type)):
+        return False
+    return types <= (_STAMPS if has_post_init else _STAMPS | {"dataclass-args", "model-fields"})
 
 
 def of_item(schemas: list[Schema], index: int) -> list[Schema]:

@@ -84,7 +84,7 @@ def decode_saved(codec: Codec | UntypedCodec, data: bytes) -> Any:
 
 def encode(codec: Codec | UntypedCodec, value: object) -> bytes:
     """Raises TypeError or ValueError."""
-    data = codec.encode_result(value)
+    data = codec.encode_result(value) if isinstance(codec, UntypedCodec) else codec.encode_result(value, is_step=True)
     if len(data) > MAX_VALUE_BYTES:
         raise ValueError(
             f"it has {len(data)} bytes, but the limit is {MAX_VALUE_BYTES}: store it elsewhere and use its name"

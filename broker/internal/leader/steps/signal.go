@@ -1,7 +1,6 @@
 package steps
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -14,6 +13,7 @@ import (
 	"github.com/leasemq/leasemq/internal/state/steptable"
 	"github.com/leasemq/leasemq/internal/storage/history"
 	"github.com/leasemq/leasemq/internal/storage/journal"
+	"github.com/leasemq/leasemq/internal/text/jsonvalue"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -53,7 +53,7 @@ func (s *signal) compareWithEarlier() (protocol.SignalOutcome, error) {
 	if _, temporary := errors.AsType[*protocol.TemporaryError](err); temporary {
 		return 0, err
 	}
-	if err != nil || !bytes.Equal(earlier.Value, s.Value) { // the job cannot read a lost value either
+	if err != nil || !jsonvalue.Equal(earlier.Value, s.Value) { // the job cannot read a lost value either
 		return protocol.SignalDiffers, nil
 	}
 	return protocol.SignalDuplicate, nil
