@@ -33,8 +33,8 @@ func (n *node) start() {
 	awaitListener(n.addr)
 }
 
-func startBrokers(v version, isCluster bool) *brokers {
-	names := []string{"a"}
+func startBrokers(v version, p path) *brokers {
+	names, isCluster := []string{"a"}, p == follower
 	if isCluster {
 		names = []string{"a", "b", "c"}
 		must(os.WriteFile("secret", []byte("0123456789abcdef\n"), 0o600))
@@ -49,6 +49,10 @@ func startBrokers(v version, isCluster bool) *brokers {
 		if isCluster {
 			n.args = append(n.args, "--node", name, "--cluster-secret-file", "secret",
 				"--cluster", "a=127.0.0.1:7661,b=127.0.0.1:7662,c=127.0.0.1:7663")
+		}
+		if p == overTLS {
+			execute(n.args[0], "cert", "dev", ".", "--host", brokerIP)
+			n.args = append(n.args, "--tls-listen", tlsAddr, "--tls-cert", "broker.crt", "--tls-key", "broker.key")
 		}
 		n.process = startProcess("broker "+name, n.args...)
 		b.nodes, addrs = append(b.nodes, n), append(addrs, n.addr)

@@ -18,7 +18,20 @@ const (
 	restart    event = "restart"     // the broker restarts after SIGTERM, and again after SIGKILL
 	slowStop   event = "slow-stop"   // the worker shuts down gracefully while each flush takes 6 s
 	poison     event = "poison"      // a job kills each worker that starts it
+	backlog    event = "backlog"     // the worker gets SIGKILL while many other jobs are ready
+	deployTen  event = "deploy-ten"  // ten rolling deploys replace eight workers
+	reboot     event = "reboot"      // the broker and the worker get SIGTERM together and start again, three times
+	evict      event = "evict"       // a job causes SIGTERM for each of its workers, which shut down gracefully
+	evictKill  event = "evict-kill"  // the same, with SIGKILL after a grace period that is too short
 )
+
+var events = []event{
+	kill, backlog, slowDeath, pause, deploy, deployKill, deployTen, outage, restart, reboot, slowStop, poison, evict, evictKill,
+}
+
+func (e event) isDeploy() bool { return e == deploy || e == deployKill || e == deployTen }
+
+func (e event) isEviction() bool { return e == evict || e == evictKill }
 
 // workerKind is a way to write a worker.
 type workerKind string
@@ -35,6 +48,7 @@ type path string
 
 const (
 	direct        path = "direct"
+	overTLS       path = "tls"  // direct, with TLS
 	dnat          path = "dnat" // an address that is translated like that of a Kubernetes Service; the port is kept
 	dnatStated    path = "dnat-stated"
 	haproxy       path = "haproxy"
@@ -42,13 +56,15 @@ const (
 	follower      path = "follower" // a follower in a cluster of three nodes
 )
 
-var paths = []path{direct, dnat, dnatStated, haproxy, haproxyStated, follower}
+var paths = []path{direct, overTLS, dnat, dnatStated, haproxy, haproxyStated, follower}
 
 // isStated reports whether the worker has the setting for proxies.
 func (p path) isStated() bool { return p == dnatStated || p == haproxyStated }
 
 // keepsFIN reports whether the broker can tell the worker's FIN from its reset.
-func (p path) keepsFIN() bool { return p == direct || p == dnat || p == dnatStated }
+func (p path) keepsFIN() bool { return p.isDirect() || p == dnat || p == dnatStated }
+
+func (p path) isDirect() bool { return p == direct || p == overTLS }
 
 func (p path) closeGrace() time.Duration {
 	if p == follower {
@@ -76,7 +92,7 @@ func (c cell) hasWill() bool {
 
 func allCells() []cell {
 	var cells []cell
-	for _, e := range []event{kill, slowDeath, pause, deploy, deployKill, outage, restart, slowStop, poison} {
+	for _, e := range events {
 		for _, w := range []workerKind{goWork, goClose, python, command} {
 			for _, p := range paths {
 				if c := (cell{e, w, p}); c.canDiffer() {
@@ -93,7 +109,11 @@ func (c cell) canDiffer() bool {
 	on := func(paths ...path) bool { return slices.Contains(paths, c.Path) }
 	switch {
 	case c.Worker == goClose: // it differs from goWork only in that it exits at SIGTERM
-		return c.Event == deploy
+		return c.Event == deploy && !on(overTLS) || c.Event == deployTen && on(direct)
+	case c.Event == backlog, c.Event == deployTen, c.Event == reboot, c.Event.isEviction(): // the broker's rules decide
+		return on(direct)
+	case on(overTLS): // TLS changes only how a will is sent
+		return c.Event == kill || c.Event == restart || c.Event == slowDeath && c.Worker == goWork
 	case c.Worker == python && c.Event != kill && (c.Event == pause || !on(direct, haproxy, haproxyStated)):
 		return false // it runs under leasemq work, and differs only in how its handlers end
 	case c.Event == pause: // a pause changes only how the broker reads a will, and HAProxy is indirect in either case

@@ -14,6 +14,7 @@ const (
 	// heapMiB takes the kernel about a third of a second to free, which is longer than it holds a will.
 	heapMiB       = 4096
 	maxLargeHeaps = 2
+	gracePeriod   = 2 * time.Second // between SIGTERM and SIGKILL
 	// calmTime precedes each event, so that acks have arrived and wills are in place.
 	calmTime = time.Second
 	// reconnectTime is how long jobs keep running after an outage, so that they meet the worker's reconnection.
@@ -25,8 +26,16 @@ func (t *trial) runEvent() {
 	switch t.Event {
 	case kill, slowDeath, pause:
 		t.killWorker()
+	case backlog:
+		t.killWorkerWithBacklog()
 	case deploy, deployKill:
-		t.deployTwice()
+		t.deploy(2, 4)
+	case deployTen:
+		t.deploy(10, 8)
+	case reboot:
+		t.rebootThreeTimes()
+	case evict, evictKill:
+		t.runEvictingJob()
 	case outage:
 		t.cutPath()
 	case restart:
@@ -72,6 +81,24 @@ func (t *trial) killWorker() {
 	t.death = time.Since(killed)
 }
 
+// killWorkerWithBacklog starts the spare worker after the kill, because the backlog would occupy its handlers.
+func (t *trial) killWorkerWithBacklog() {
+	const numReady = 500
+	worker := t.workers.start(2, defaultFinishWithin)
+	jobs := t.jobs.start(2)
+	for range numReady {
+		t.jobs.send()
+	}
+	time.Sleep(calmTime)
+	worker.stop(syscall.SIGKILL)
+	for _, j := range jobs {
+		if handler := t.jobs.running(j); handler != nil {
+			handler.awaitEnd()
+		}
+	}
+	t.workers.startSpare()
+}
+
 // reserveHeap waits until fewer than maxLargeHeaps trials have a large heap. Closing the file ends the reservation.
 func (t *trial) reserveHeap() *os.File {
 	for slot := 0; ; slot = (slot + 1) % maxLargeHeaps {
@@ -85,24 +112,30 @@ func (t *trial) reserveHeap() *os.File {
 	}
 }
 
-// deployTwice replaces each replica twice, while all jobs outlast both deploys. Like Kubernetes, it starts the new
-// replica before it stops the old one.
-func (t *trial) deployTwice() {
-	const (
-		numReplicas, numHandlers, numJobs = 4, 4, 12
-		interval, gracePeriod             = 3 * time.Second, 2 * time.Second
-	)
-	finishWithin := gracePeriod
-	if t.Event == deployKill {
-		finishWithin = defaultFinishWithin
+// finishWithin returns the time that a worker gives its jobs after SIGTERM. It exceeds the grace period if the event
+// ends with SIGKILL.
+func (t *trial) finishWithin() time.Duration {
+	if t.Event == deployKill || t.Event == evictKill {
+		return defaultFinishWithin
 	}
+	return gracePeriod
+}
+
+// deploy replaces each replica once per deploy, while all jobs outlast the deploys. Like Kubernetes, it starts the new
+// replica before it stops the old one.
+func (t *trial) deploy(numDeploys, numReplicas int) {
+	const (
+		numHandlers, numJobs = 4, 12
+		interval             = 3 * time.Second
+	)
+	finishWithin := t.finishWithin()
 	replicas := make([]*process, numReplicas)
 	for i := range replicas {
 		replicas[i] = t.workers.start(numHandlers, finishWithin)
 	}
 	t.jobs.start(numJobs)
 	time.Sleep(calmTime)
-	for i := range 2 * numReplicas {
+	for i := range numDeploys * numReplicas {
 		next, old := time.After(interval), replicas[i%numReplicas]
 		replicas[i%numReplicas] = t.workers.start(numHandlers, finishWithin)
 		old.signal(syscall.SIGTERM)
@@ -143,6 +176,61 @@ func (t *trial) restartBroker() {
 	}
 }
 
+// rebootThreeTimes lets one job outlast all reboots. The broker stops first, so it never learns of the worker's shutdown.
+func (t *trial) rebootThreeTimes() {
+	worker := t.workers.start(1, gracePeriod)
+	j := t.jobs.start(1)[0]
+	for range 3 {
+		time.Sleep(calmTime)
+		leader := t.brokers.leader()
+		leader.stop(syscall.SIGTERM)
+		worker.stop(syscall.SIGTERM)
+		leader.start()
+		worker = t.workers.start(1, gracePeriod)
+		if t.awaitAttempt(j) == nil {
+			return
+		}
+	}
+}
+
+// awaitAttempt returns the job's next attempt, or nil if the job has ended.
+func (t *trial) awaitAttempt(j *job) (handler *attempt) {
+	await("the next attempt, or the job's death", func(ctx context.Context) bool {
+		handler = t.jobs.running(j)
+		return handler != nil || t.jobs.hasEnded(ctx, j)
+	})
+	return handler
+}
+
+// runEvictingJob lets a job send SIGTERM to each worker that starts it. Each replacement starts 30 s later.
+func (t *trial) runEvictingJob() {
+	const duration, replaceAfter = 80 * time.Second, 30 * time.Second
+	for range numEvictable {
+		t.workers.start(1, t.finishWithin())
+	}
+	time.Sleep(calmTime)
+	j := t.jobs.send()
+	var replacements []time.Time
+	for end := time.Now().Add(duration); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
+		for ; len(replacements) > 0 && time.Now().After(replacements[0]); replacements = replacements[1:] {
+			t.workers.start(1, t.finishWithin())
+		}
+		handler := t.jobs.running(j)
+		if handler == nil {
+			continue
+		}
+		handler.order("signal", int(syscall.SIGTERM))
+		t.down = max(t.down, len(replacements)+1)
+		if t.Event == evictKill {
+			time.Sleep(gracePeriod)
+			handler.order("signal", int(syscall.SIGKILL))
+		}
+		handler.awaitEnd()
+		replacements = append(replacements, time.Now().Add(replaceAfter))
+	}
+	t.workers.startSpare()
+}
+
 // stopDuringSlowCommits lets the jobs succeed one by one after SIGTERM, all within the first slow flush.
 func (t *trial) stopDuringSlowCommits() {
 	worker, jobs := t.startBusyWorker(8)
@@ -167,15 +255,11 @@ func (t *trial) runPoisonJob() {
 	time.Sleep(calmTime)
 	j := t.jobs.send()
 	for range numWorkers - 1 { // the last worker finishes a job that is still not dead
-		var handler *attempt
-		await("the next attempt, or the job's death", func(ctx context.Context) bool {
-			handler = t.jobs.running(j)
-			return handler != nil || t.jobs.hasEnded(ctx, j)
-		})
+		handler := t.awaitAttempt(j)
 		if handler == nil {
 			return
 		}
-		handler.order("crash", 0)
+		handler.order("signal", int(syscall.SIGKILL))
 		handler.awaitEnd()
 	}
 }

@@ -9,7 +9,7 @@ import (
 // result is what one trial has observed.
 type result struct {
 	// Moves counts the attempts that followed another attempt of their job. A gap is the time from the end of an
-	// attempt to the start of the next.
+	// attempt to the start of the next. Only a job's first two moves count, because it waits before later ones.
 	Moves             int
 	MedianGap, MaxGap time.Duration
 	Death             time.Duration // how long a killed handler took to exit
@@ -20,6 +20,7 @@ type result struct {
 	Losses   int // session losses that the broker has counted, for all jobs
 	Dead     int
 	Attempts int // of the job that had the most
+	Down     int // the most workers that were shutting down or awaited their replacement at one time
 
 	Error string // why the trial could not be completed
 }
@@ -88,6 +89,7 @@ func findMisses(c cell, r result) []finding {
 	miss(r.Repeats > 0, "%s ran again", count(r.Repeats, "finished job", "finished jobs"))
 	miss(r.Losses < p.minLosses, "%s instead of %d", count(r.Losses, "loss", "losses"), p.minLosses)
 	miss(r.Losses > p.maxLosses, "%s instead of %d", count(r.Losses, "loss", "losses"), p.maxLosses)
+	miss(r.Down > p.maxDown, "%d workers were down at once", r.Down)
 	miss(r.Dead != p.dead, "%s instead of %d", count(r.Dead, "dead job", "dead jobs"), p.dead)
 	return found
 }
@@ -107,7 +109,7 @@ func findRegressions(c cell, r, previous result) []finding {
 		worse(r.Attempts != previous.Attempts, count(r.Attempts, "attempt", "attempts"), previous.Attempts)
 		worse(r.Dead != previous.Dead, count(r.Dead, "dead job", "dead jobs"), previous.Dead)
 		before = max(before, afterCloseGrace) // the gaps are random back-offs
-	case (c.Event == deploy || c.Event == deployKill) && previous.Losses > 0:
+	case c.Event.isDeploy() && previous.Losses > 0:
 		before = max(before, afterSessionTimeout) // chance decides how long the suspects wait, and which of them die
 	default:
 		worse(r.Dead > 0 && previous.Dead == 0, count(r.Dead, "dead job", "dead jobs"), "none")

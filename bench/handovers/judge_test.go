@@ -149,11 +149,11 @@ func TestTableHasARowForEachEventAndWorker(t *testing.T) {
 		cells[2]: {},
 		cells[3]: {Moves: 3, Attempts: 4, Losses: 3, Dead: 1},
 	})
-	want := "| event | worker | direct | DNAT | DNAT, stated | HAProxy | HAProxy, stated | follower |\n" +
-		"|---|---|---|---|---|---|---|---|\n" +
-		"| Kill | `Work` | 0.02 s, 1 loss | – | – | – | – | 0.00 s, 1 overlap, 2 ran again |\n" +
-		"|  | Python | – | not moved | – | – | – | – |\n" +
-		"| Job kills its worker | `Work` | 4 attempts, 3 losses, 1 dead | – | – | – | – | – |\n"
+	want := "| event | worker | direct | TLS | DNAT | DNAT, stated | HAProxy | HAProxy, stated | follower |\n" +
+		"|---|---|---|---|---|---|---|---|---|\n" +
+		"| Kill | `Work` | 0.02 s, 1 loss | – | – | – | – | – | 0.00 s, 1 overlap, 2 ran again |\n" +
+		"|  | Python | – | – | not moved | – | – | – | – |\n" +
+		"| Job kills its worker | `Work` | 4 attempts, 3 losses, 1 dead | – | – | – | – | – | – |\n"
 	if got.String() != want {
 		t.Errorf("got\n%swant\n%s", &got, want)
 	}

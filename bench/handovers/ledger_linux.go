@@ -142,6 +142,9 @@ func (l *ledger) hasEnded(ctx context.Context, j *job) bool {
 	return j.status.Ending != ""
 }
 
+// immediateMoves is how often the broker moves an interrupted job without a wait.
+const immediateMoves = 2
+
 // settle lets each attempt succeed until all jobs have ended, and returns the result of the trial.
 func (l *ledger) settle() (r result) {
 	poll(func(ctx context.Context) bool {
@@ -172,7 +175,9 @@ func (l *ledger) settle() (r result) {
 		r.Attempts = max(r.Attempts, len(j.attempts))
 		for n := 1; n < len(j.attempts); n++ {
 			before, a := j.attempts[n-1], j.attempts[n]
-			gaps = append(gaps, max(a.began.Sub(cmp.Or(before.ended, a.began)), 0))
+			if n <= immediateMoves {
+				gaps = append(gaps, max(a.began.Sub(cmp.Or(before.ended, a.began)), 0))
+			}
 			if a.overlapped {
 				r.Overlaps++
 			}

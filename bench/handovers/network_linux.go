@@ -15,6 +15,7 @@ const (
 	workerIP  = "198.18.0.2"
 	serviceIP = "198.19.0.1"
 	proxyAddr = brokerIP + ":7640"
+	tlsAddr   = brokerIP + ":7651"
 
 	workerNamespace = "./workers.net"
 )
@@ -54,6 +55,8 @@ func openPath(p path, b *brokers) *network {
 			type nat hook output priority -100; ip daddr %s dnat to %s; }; }`, serviceIP, brokerIP))...)
 		_, port, _ := net.SplitHostPort(leader.addr)
 		return filteredPath(net.JoinHostPort(serviceIP, port), "reject with tcp reset") // as a Service without endpoints
+	case overTLS:
+		return filteredPath(tlsAddr, "drop")
 	case haproxy, haproxyStated:
 		return proxiedPath(leader.addr)
 	case follower:

@@ -2,12 +2,16 @@ package main
 
 import "regexp"
 
+// numEvictable is the number of workers that a job can get evicted.
+const numEvictable = 8
+
 // promise is what the manual says about a cell. In every cell, no finished job may run again.
 type promise struct {
 	slowest              speed
 	minLosses, maxLosses int
 	dead                 int
 	mayOverlap           bool
+	maxDown              int // workers
 }
 
 func (c cell) promise() promise {
@@ -19,17 +23,23 @@ func (c cell) promise() promise {
 	switch c.Event {
 	case kill:
 		return crash(afterDeath)
+	case backlog:
+		return promise{slowest: atOnce, minLosses: 2, maxLosses: 2}
+	case reboot:
+		return promise{slowest: afterSessionTimeout}
+	case evict, evictKill:
+		return promise{slowest: atOnce, maxDown: numEvictable / 2}
 	case slowDeath, pause:
 		switch {
 		case !c.hasWill(): // the close grace runs while the handler dies
 			return promise{slowest: afterCloseGrace, minLosses: 1, maxLosses: 1, mayOverlap: true}
-		case c.Path == direct && c.Worker == goWork:
+		case c.Path.isDirect() && c.Worker == goWork:
 			return crash(atOnce)
 		case c.Event == pause && !c.Path.keepsFIN() && c.Worker == goWork: // the pause distorts the will's age
 			return crash(afterSessionTimeout)
 		}
 		return crash(afterCloseGrace)
-	case deploy, deployKill:
+	case deploy, deployKill, deployTen:
 		return promise{slowest: afterDeath}
 	case outage:
 		if !c.hasWill() { // the worker takes the proxy's refusal for a stopped broker, and keeps its two jobs running

@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-const legend = `A time is the longest gap between the end of an attempt and the start of the next. A cell also names each overlap of
-attempts, each finished job that ran again, each counted loss and each dead job. A dash marks a combination that was not
-run. A path is "stated" if the worker has the setting for proxies.`
+const legend = `A time is the longest gap between the end of an attempt and the start of the next, in a job's first two moves.
+A cell also names each overlap of attempts, each finished job that ran again, each counted loss and each dead job.
+A dash marks a combination that was not run. A path is "stated" if the worker has the setting for proxies.`
 
 var (
 	eventLabels = map[event]string{
@@ -21,10 +21,15 @@ var (
 		restart:    "Broker restart",
 		slowStop:   "Stop during slow commits",
 		poison:     "Job kills its worker",
+		backlog:    "Kill, with a backlog",
+		deployTen:  "Ten deploys",
+		reboot:     "Three reboots",
+		evict:      "Job causes SIGTERM",
+		evictKill:  "Job causes SIGTERM, with SIGKILL",
 	}
 	workerLabels = map[workerKind]string{goWork: "`Work`", goClose: "`Close`", python: "Python", command: "`leasemq work`"}
 	pathLabels   = map[path]string{
-		direct: "direct", dnat: "DNAT", dnatStated: "DNAT, stated", haproxy: "HAProxy", haproxyStated: "HAProxy, stated",
+		direct: "direct", overTLS: "TLS", dnat: "DNAT", dnatStated: "DNAT, stated", haproxy: "HAProxy", haproxyStated: "HAProxy, stated",
 		follower: "follower",
 	}
 )
@@ -72,13 +77,14 @@ func describe(e event, r result) string {
 		return "error"
 	case r.Stranded > 0:
 		add(r.Stranded, "stranded", "stranded")
-	case e == poison:
+	case e == poison, e.isEviction():
 		add(r.Attempts, "attempt", "attempts")
 	case r.Moves == 0:
 		parts = append(parts, stayed.String())
 	default:
 		parts = append(parts, fmt.Sprintf("%.2f s", r.MaxGap.Seconds()))
 	}
+	add(r.Down, "worker down", "workers down")
 	add(r.Overlaps, "overlap", "overlaps")
 	add(r.Repeats, "ran again", "ran again")
 	add(r.Losses, "loss", "losses")

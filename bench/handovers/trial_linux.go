@@ -17,8 +17,8 @@ import (
 // trialEnv holds the trialSpec of a process that runs one trial. That process is the first of its namespaces.
 const trialEnv = "HANDOVERS_TRIAL"
 
-// maxWait limits each wait of a trial. It is longer than the session timeout.
-const maxWait = 50 * time.Second
+// maxWait limits each wait of a trial. It is longer than the longest wait of an interrupted job.
+const maxWait = 100 * time.Second
 
 type trialSpec struct {
 	Cell     cell
@@ -37,6 +37,7 @@ type trial struct {
 	workers   *workers
 	jobs      *ledger
 	death     time.Duration // see result.Death
+	down      int           // see result.Down
 }
 
 // serveTrial runs a trial. It writes the result to standard output, and the logs of all processes to standard error.
@@ -60,13 +61,13 @@ func serveTrial(encoded string) {
 
 	t := &trial{cell: spec.Cell, sharedDir: spec.Dir}
 	createHosts()
-	t.brokers = startBrokers(spec.Versions.Broker, t.Path == follower)
+	t.brokers = startBrokers(spec.Versions.Broker, t.Path)
 	t.path = openPath(t.Path, t.brokers)
 	t.workers = newWorkers(spec, t.path.addr, t.brokers)
 	t.jobs = openLedger(t.brokers.client)
 	t.runEvent()
 	r := t.jobs.settle()
-	r.Death = t.death
+	r.Death, r.Down = t.death, t.down
 	exitWith(r)
 }
 

@@ -46,6 +46,9 @@ func (w *workers) start(handlers int, finishWithin time.Duration) *process {
 		args = append([]string{filepath.Join(v.Dir, "leasemq"), "work", "--topic", topic, "--group", group, "--workers", n}, flags...)
 		args = append(args, "--", worker, "job")
 	}
+	if c.Path == overTLS {
+		args = append([]string{"env", "LEASEMQ_CA=ca.crt"}, args...)
+	}
 	return w.register(onWorkerHost(args...))
 }
 

@@ -10,7 +10,7 @@
 // job and whether another attempt had the lock. It then obeys these lines, and answers each with an empty line:
 //
 //	allocate MIB  fill that much memory
-//	crash 0       send SIGKILL to the worker
+//	signal N      send that signal to the worker
 //	finish 0      succeed
 //
 // worker.py does the same in Python.
@@ -56,7 +56,11 @@ func work(endsWithClose bool, args []string) error {
 
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
-	c, err := client.Dial(ctx, *addr, client.Options{BehindProxy: *behindProxy})
+	config, err := client.TLSFromEnv()
+	if err != nil {
+		return err
+	}
+	c, err := client.Dial(ctx, *addr, client.Options{BehindProxy: *behindProxy, TLS: config})
 	if err != nil {
 		return err
 	}
@@ -104,8 +108,8 @@ func handle(ctx context.Context, job string, workerPid int) error {
 		case "allocate":
 			const flags = syscall.MAP_PRIVATE | syscall.MAP_ANONYMOUS | syscall.MAP_POPULATE
 			_, err = syscall.Mmap(-1, 0, number<<20, syscall.PROT_READ|syscall.PROT_WRITE, flags)
-		case "crash":
-			err = syscall.Kill(workerPid, syscall.SIGKILL)
+		case "signal":
+			err = syscall.Kill(workerPid, syscall.Signal(number))
 		}
 		if err != nil {
 			return err

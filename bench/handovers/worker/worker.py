@@ -4,7 +4,6 @@ import asyncio
 import fcntl
 import mmap
 import os
-import signal
 from contextlib import closing
 from typing import IO
 
@@ -32,6 +31,6 @@ async def handle(job: leasemq.Job) -> None:
             verb, number = (await orders.readline()).split()
             if verb == b"allocate":
                 heaps.append(mmap.mmap(-1, int(number) << 20, mmap.MAP_PRIVATE | mmap.MAP_POPULATE))
-            elif verb == b"crash":
-                os.kill(os.getppid(), signal.SIGKILL)
+            elif verb == b"signal":
+                os.kill(os.getppid(), int(number))
             ledger.write(b"\n")
