@@ -34,8 +34,10 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 		decode(&r)
 		for _, x := range r.Entries {
 			switch {
+			case x.Kind > codec.ChangeSuspended:
+				version = codec.InterruptionsFormat
 			case x.Kind > codec.ChangeStalled:
-				version = 11
+				version = max(version, 11)
 			case x.Kind > codec.ChangeFitted:
 				version = max(version, 6)
 			case x.Kind > codec.ChangeExtended:

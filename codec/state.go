@@ -328,7 +328,16 @@ const (
 	// ChangeSuspended releases a job until the step that it awaits can continue, and at most until AtMs. The grant does
 	// not count as an attempt. It needs format version 11.
 	ChangeSuspended ChangeKind = 12
+	// ChangeLost ends a lease and counts a session loss, although the session lives. It has an ordinal only if the
+	// holder requested a release. It needs InterruptionsFormat.
+	ChangeLost ChangeKind = 13
+	// ChangeProgressed clears the session losses of a leased message. It has no ordinal and no time, and needs
+	// InterruptionsFormat.
+	ChangeProgressed ChangeKind = 14
 )
+
+// InterruptionsFormat is the first format version that has ChangeLost and ChangeProgressed.
+const InterruptionsFormat = 14
 
 // ChangeEntry is a change to one lease. AtMs is the new deadline or, if the lease ends, the time at which the message
 // becomes visible again.

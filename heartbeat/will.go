@@ -49,5 +49,8 @@ func (l *Live) AfterCrashMs() int64 {
 // next heartbeat restores it, if the client still sends any.
 func (l *Live) SetLeaving(isLeaving bool) { l.isLeaving.Store(isLeaving) }
 
+// HasReturned reports whether the session has started, or has sent a heartbeat, since the broker began to serve.
+func (l *Live) HasReturned() bool { return !l.recovered || l.beatMs.Load() != 0 }
+
 // IsLeaving returns the value of the latest SetLeaving.
 func (l *Live) IsLeaving() bool { return l.isLeaving.Load() }

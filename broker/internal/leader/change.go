@@ -158,6 +158,9 @@ func (ls *leases) change(o *Request) {
 				if len(x.Checkpoint) > 0 && !c.Lost { // first, because a client repeats a change that a crash has lost
 					ls.keepCheckpoint(&t.receipt, x.Checkpoint)
 				}
+				if c.Entry.Kind == codec.ChangePostponed && x.InvisibleMs == 0 {
+					ls.sessions.interruptRelease(&s, rec.Sub, &c.Entry)
+				}
 				rec.Entries = append(rec.Entries, c.Entry)
 				ls.planner.noteChange(rec.Sub, &c.Entry)
 				failure := deadletter.Attempt{Error: x.Reason, Print: t.print}
@@ -288,7 +291,9 @@ func (ls *leases) loseAttempt(s *heartbeat.Session, m codec.Attempted, losses ui
 	limit, alone := g.Rules.Limits.SessionLosses, ls.State.Leases.RunsAlone(s.Slot)
 	dead = (alone || limit <= lease.SuspectLosses) && ls.dead.ReachesLimit(g.ID, &m, int(losses)+1, limit)
 	ended := deadletter.Attempt{End: codec.AttemptLost, Session: s.ID, Message: m}
-	switch died := ls.sessions.hasDied(s.Slot); {
+	switch died, live := ls.sessions.hasDied(s.Slot), ls.State.Sessions.LiveAt(s.Slot); {
+	case live != nil && live.IsLeaving():
+		ended.Error, ended.Print = interruptedText, interruptedPrint
 	case died && alone:
 		ended.Error, ended.Print = processDiedAloneText, processDiedAlonePrint
 	case died:
@@ -297,6 +302,9 @@ func (ls *leases) loseAttempt(s *heartbeat.Session, m codec.Attempted, losses ui
 		ended.Error, ended.Print = diedAloneText, diedAlonePrint
 	}
 	ls.dead.NoteAttemptEnd(ended)
+	if dead {
+		ls.sessions.forgetInterruptions(m)
+	}
 	return dead
 }
 
@@ -304,7 +312,7 @@ func (ls *leases) loseAttempt(s *heartbeat.Session, m codec.Attempted, losses ui
 // a lease often expires before the session of a dead worker does.
 func (ls *leases) expireLeases(nowMs int64) (more bool) {
 	due, more := ls.State.Leases.Advance(nowMs, expireSlice, ls.scratch.due[:0])
-	due = slices.DeleteFunc(due, func(x codec.ReleaseEntry) bool { return ls.sessions.releaseIfLeft(x, nowMs) })
+	due = slices.DeleteFunc(due, func(x codec.ReleaseEntry) bool { return ls.sessions.interruptExpired(x, nowMs) })
 	if ls.scratch.due = due; len(due) == 0 {
 		return more
 	}

@@ -1,39 +1,40 @@
 package leader
 
 import (
+	"hash/crc32"
+
 	"github.com/hashicorp/golang-lru/v2/simplelru"
+	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/heartbeat"
+	"github.com/leasemq/leasemq/internal/storage/journal"
+	"github.com/leasemq/leasemq/internal/text/errorprint"
 	"github.com/leasemq/leasemq/lease"
 )
 
 // A worker that shuts down says so in its heartbeats. It may never unregister, because its process can exit or be
-// killed first. The session then ends as if it had unregistered, and its jobs count no loss.
-//
-// A job can cause such shutdowns too, for example by making its worker fail a health check, and must then become dead.
-// A deploy stops only workers that were running when it began, however many. Such a job also stops their replacements,
-// and theirs. So the broker counts the generations of workers that a job has outlived.
+// killed first. The session then ends as if it had unregistered. This file applies the rule of interruptions.go to the
+// jobs that a worker leaves unfinished.
 
+// maxInterruptedJobs is how many jobs have their interruptions counted. The oldest are evicted first, so finished jobs
+// need no cleanup.
+const maxInterruptedJobs = 1 << 16
+
+// The errors of attempts that a shutdown has ended, and the reason of the wait that can follow.
 const (
-	// maxUncountedGenerations is how many deploys in a row can interrupt a job before a shutdown counts as a loss.
-	maxUncountedGenerations = 5
-	// maxGenerationsWithCheckpoint is the same for a job that has a checkpoint, and may therefore run for days.
-	maxGenerationsWithCheckpoint = 50
-	// maxInterruptedJobs is how many jobs have their generations counted. The oldest are evicted first, so finished
-	// jobs need no cleanup.
-	maxInterruptedJobs = 1 << 16
+	shutDownText      = "its worker has shut down, so this loss is not counted"
+	brokerStoppedText = "its worker has not returned since the broker shut down, so this loss is not counted"
+	interruptedText   = "its workers keep shutting down while they run this job"
 )
+
+var interruptedPrint = errorprint.Of(interruptedText)
 
 type interruptedJob struct {
 	sub uint32
 	place
 }
 
-// interruptions describes the shutdowns that have ended a job's latest attempts. It is not in the log.
-type interruptions struct {
-	generations int
-	latestMs    int64 // the lease clock at which the latest generation began to leave
-}
+func jobOf(m codec.Attempted) interruptedJob { return interruptedJob{m.Sub, place{m.Queue, m.Offset}} }
 
 func newInterruptions() *simplelru.LRU[interruptedJob, interruptions] {
 	jobs, err := simplelru.NewLRU[interruptedJob, interruptions](maxInterruptedJobs, nil)
@@ -43,53 +44,131 @@ func newInterruptions() *simplelru.LRU[interruptedJob, interruptions] {
 	return jobs
 }
 
-// noteInterruption records that a leaving session has left a job unfinished, and reports whether that counts as a loss.
-func (ss *sessions) noteInterruption(live *heartbeat.Live, sub uint32, q uint16, offset uint64) (counts bool) {
-	slot, _ := ss.State.Leases.SlotOf(sub)
-	g, _ := ss.State.Leases.Granted(slot, q, offset)
-	job := interruptedJob{sub, place{q, offset}}
-	past, ok := ss.interrupted.Get(job)
-	isInARow := g.After == lease.CauseLost || g.After == lease.CauseUnseen // the latter follows releaseUncounted
-	switch {
-	case !ok || !isInARow:
-		past = interruptions{1, live.LastSeen()}
-	case live.SinceMs >= past.latestMs:
-		past.generations, past.latestMs = past.generations+1, live.LastSeen()
-	}
-	ss.interrupted.Add(job, past)
-	ss.waiting.NoteShutdown(slot, ss.Lease.Now())
-	if g.Checkpoint != 0 {
-		return past.generations > maxGenerationsWithCheckpoint
-	}
-	return past.generations > maxUncountedGenerations
+func (ss *sessions) granted(m codec.Attempted) lease.Granted {
+	slot, _ := ss.State.Leases.SlotOf(m.Sub)
+	g, _ := ss.State.Leases.Granted(slot, m.Queue, m.Offset)
+	return g
 }
 
-// causeOfEnd returns EndLeft if the session has ended by a shutdown that counts no loss, and otherwise the given cause.
-func (ss *sessions) causeOfEnd(live *heartbeat.Live, otherwise codec.EndCause) codec.EndCause {
-	if !live.IsLeaving() {
-		return otherwise
+// noteCheckpoint remembers a checkpoint's checksum if the job has been interrupted. A job that saves the same data in
+// each attempt makes no progress.
+func (ss *sessions) noteCheckpoint(m codec.Attempted, data []byte) {
+	if past, ok := ss.interrupted.Get(jobOf(m)); ok || ss.granted(m).Losses > 0 {
+		past.checkpoint = crc32.ChecksumIEEE(data)
+		ss.interrupted.Add(jobOf(m), past)
 	}
-	cause := codec.EndLeft
-	ss.State.Leases.HeldBy(live.Slot, func(sub uint32, q uint16, offset, _ uint64, _, _ uint8) {
-		if ss.noteInterruption(live, sub, q, offset) {
-			cause = otherwise
-		}
+}
+
+// noteInterruption counts an interruption of a leased job, and clears the job's losses if it has made progress. It
+// reports whether the interruption counts as a loss even if the worker has shut down.
+func (ss *sessions) noteInterruption(session uint64, m codec.Attempted) (isLoss bool) {
+	g, nowMs := ss.granted(m), ss.Lease.Now()
+	past, _ := ss.interrupted.Get(jobOf(m))
+	next, isLoss := past.add(nowMs-g.SinceMs, nowMs)
+	ss.interrupted.Add(jobOf(m), next)
+	if ss.Journal.Format() < codec.InterruptionsFormat {
+		return false
+	}
+	if past.hasProgressed() && g.Losses > 0 {
+		ss.TryWrite(spareRecord, func(tx *journal.Tx) { // a request may be using the record of beginChange
+			tx.Append(&codec.Change{Sub: m.Sub, Session: session, Entries: []codec.ChangeEntry{
+				{Queue: m.Queue, Kind: codec.ChangeProgressed, Offset: m.Offset, Token: m.Token},
+			}})
+		})
+	}
+	return isLoss
+}
+
+// forgetInterruptions is called when a job becomes dead, so that it starts afresh if it is retried.
+func (ss *sessions) forgetInterruptions(m codec.Attempted) { ss.interrupted.Remove(jobOf(m)) }
+
+// spareRecord is the need of a record about one job that is left out if the log has no room for it.
+var spareRecord = journal.Need{Bytes: node.SmallRecordBytes, Disk: journal.ForState, Extra: true}
+
+// readyMs returns the lease clock at which a job can start again: atMs, or the end of its wait if that is later.
+func (ss *sessions) readyMs(m codec.Attempted, atMs int64) int64 {
+	past, _ := ss.interrupted.Peek(jobOf(m))
+	return max(atMs, past.readyMs)
+}
+
+// interruptRelease amends x, the release of a started job by its holder, if that holder is shutting down.
+func (ss *sessions) interruptRelease(s *heartbeat.Session, sub uint32, x *codec.ChangeEntry) {
+	if live := ss.State.Sessions.LiveAt(s.Slot); live == nil || !live.IsLeaving() || x.Lost {
+		return
+	}
+	m, nowMs := codec.Attempted{Sub: sub, Queue: x.Queue, Offset: x.Offset, Token: x.Token}, ss.Lease.Now()
+	if ss.noteInterruption(s.ID, m) {
+		ss.makeLoss(s, m, x)
+	} else if readyMs := ss.readyMs(m, nowMs); readyMs > nowMs {
+		x.AtMs = readyMs
+		ss.leases.notePostponement(sub, x, interruptedText, interruptedPrint)
+	}
+}
+
+// makeLoss turns x into a change that ends the attempt m as a session loss.
+func (ss *sessions) makeLoss(s *heartbeat.Session, m codec.Attempted, x *codec.ChangeEntry) {
+	x.Kind, x.AtMs = codec.ChangeLost, ss.readyMs(m, ss.Lease.Now())
+	if ss.leases.loseAttempt(s, m, ss.granted(m).Losses) {
+		x.AtMs = codec.DeadAtMs
+	}
+}
+
+// causeOfEnd returns EndLeft if the session was shutting down, and otherwise the given cause.
+func causeOfEnd(live *heartbeat.Live, otherwise codec.EndCause) codec.EndCause {
+	if live.IsLeaving() {
+		return codec.EndLeft
+	}
+	return otherwise
+}
+
+// interruptHeld prepares the leases of a session for its end. The record that ends a session counts a loss for all its
+// jobs or for none, so the exceptions are released here.
+func (ss *sessions) interruptHeld(s *heartbeat.Session, live *heartbeat.Live, cause codec.EndCause) {
+	if cause == codec.EndLeft && !live.IsLeaving() {
+		return
+	}
+	var held []codec.Attempted
+	ss.State.Leases.HeldBy(s.Slot, func(sub uint32, q uint16, offset, token uint64, _, _ uint8) {
+		held = append(held, codec.Attempted{Sub: sub, Queue: q, Offset: offset, Token: token})
 	})
-	return cause
+	for _, m := range held {
+		if cause != codec.EndLeft {
+			ss.interruptCrashed(live, m)
+		} else if ss.noteInterruption(s.ID, m) {
+			ss.TryWrite(spareRecord, func(*journal.Tx) {
+				x := codec.ChangeEntry{Queue: m.Queue, Offset: m.Offset, Token: m.Token}
+				ss.makeLoss(s, m, &x)
+				ss.leases.flushChange(ss.leases.beginChange(m.Sub, s.ID, x))
+			})
+		}
+	}
 }
 
-// releaseIfLeft releases an expired lease without counting a loss, if its holder was leaving and is now absent. Without
-// a will, a lease often expires before its session does. It reports whether it has released the lease.
-func (ss *sessions) releaseIfLeft(x codec.ReleaseEntry, nowMs int64) bool {
+// interruptCrashed handles a job whose worker is gone without having announced a shutdown. It reports whether it has
+// released the job. Otherwise the caller counts a loss.
+func (ss *sessions) interruptCrashed(live *heartbeat.Live, m codec.Attempted) (isReleased bool) {
+	if ss.Log.Recovery().CleanStop && !live.HasReturned() { // it has probably shut down together with the broker
+		return ss.releaseUncounted(live, m, brokerStoppedText)
+	}
+	if ss.granted(m).Checkpoint != 0 { // progress clears its losses, so only the wait can slow such a job down
+		ss.noteInterruption(live.ID, m)
+	}
+	return false
+}
+
+// interruptExpired handles an expired lease if its holder is absent. Without a will, a lease often expires before its
+// session does. It reports whether it has released the lease. Otherwise the caller counts a loss or an expiry.
+func (ss *sessions) interruptExpired(x codec.ReleaseEntry, nowMs int64) (isReleased bool) {
 	holder, _, ok := ss.State.Leases.Holder(x.Sub, x.Queue, x.Offset)
 	if !ok {
 		return false
 	}
-	live := ss.State.Sessions.LiveAt(holder)
-	if live == nil || !live.IsLeaving() || !live.Absent(nowMs) || ss.noteInterruption(live, x.Sub, x.Queue, x.Offset) {
+	live, m := ss.State.Sessions.LiveAt(holder), codec.Attempted{Sub: x.Sub, Queue: x.Queue, Offset: x.Offset, Token: x.Token}
+	switch {
+	case live == nil || !live.Absent(nowMs):
 		return false
+	case !live.IsLeaving():
+		return ss.interruptCrashed(live, m)
 	}
-	return ss.releaseUncounted(live, codec.Attempted{Sub: x.Sub, Queue: x.Queue, Offset: x.Offset, Token: x.Token}, shutDownText)
+	return !ss.noteInterruption(live.ID, m) && ss.releaseUncounted(live, m, shutDownText)
 }
-
-const shutDownText = "its worker has shut down, so this loss is not counted"

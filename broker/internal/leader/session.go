@@ -140,7 +140,7 @@ func (ss *sessions) register(o *Request) {
 			if ss.front.IsConnected(old.ID) {
 				ss.keys.BeginForFenced(&old)
 			} else if live, ok := ss.State.Sessions.Live(old.ID); ok { // this is the restart of a process that has ended
-				cause = ss.causeOfEnd(live, cause)
+				cause = causeOfEnd(live, cause)
 			}
 		}
 		ss.endSession(old.ID, cause)
@@ -237,6 +237,7 @@ func (ss *sessions) endSession(id uint64, cause codec.EndCause) {
 			ss.releaseInherited(live, diedMs)
 			ss.Stats.SessionsDied.Add(1)
 		}
+		ss.interruptHeld(&s, live, cause)
 	}
 	ss.keys.SessionEnding(&s, cause)
 	rec := &ss.endRecord
@@ -248,6 +249,7 @@ func (ss *sessions) endSession(id uint64, cause codec.EndCause) {
 			at += lease.FailureBackOffMs(&g.Rules.GroupRules, int(losses), ss.rnd)
 		}
 		lost := codec.Attempted{Sub: sub, Queue: q, Offset: offset, Token: token}
+		at = ss.readyMs(lost, at)
 		if cause != codec.EndLeft && ss.leases.loseAttempt(&s, lost, losses) {
 			at = codec.DeadAtMs
 		}

@@ -85,7 +85,7 @@ func (ss *sessions) endOverdue(nowMs int64) (more bool) {
 		}
 		if !ss.TryWrite(journal.Need{Bytes: maxSessionEndBytes}, func(*journal.Tx) {
 			if live.Expire(seen) {
-				ss.endSession(live.ID, ss.causeOfEnd(live, codec.EndExpired))
+				ss.endSession(live.ID, causeOfEnd(live, codec.EndExpired))
 			} else {
 				ss.State.Sessions.Resume(live, nowMs)
 			}

@@ -243,6 +243,7 @@ func (tk *ticker) endAttemptByTime(x *codec.ReleaseEntry, nowMs int64) (session 
 	over := codec.Attempted{Sub: x.Sub, Queue: x.Queue, Offset: x.Offset, Token: x.Token}
 	dead := false
 	if lost = tk.planner.isAbsent(holder, nowMs); lost {
+		x.AtMs = tk.sessions.readyMs(over, x.AtMs)
 		dead = tk.leases.loseAttempt(&s, over, ended.Losses)
 	} else {
 		g, ok := tk.State.Sessions.GroupByID(s.Group)

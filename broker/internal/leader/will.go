@@ -51,12 +51,12 @@ func (ss *sessions) releaseInherited(live *heartbeat.Live, diedMs int64) {
 // releaseUncounted ends an attempt as lost, for the given reason, but counts no loss. It returns false if the log has
 // no room for that.
 func (ss *sessions) releaseUncounted(live *heartbeat.Live, m codec.Attempted, why string) bool {
-	return ss.TryWrite(journal.Need{Bytes: node.SmallRecordBytes, Disk: journal.ForState, Extra: true}, func(*journal.Tx) {
+	return ss.TryWrite(spareRecord, func(*journal.Tx) {
 		ss.dead.NoteAttemptEnd(deadletter.Attempt{
 			End: codec.AttemptLost, Session: live.ID, Message: m, Error: why, Print: errorprint.Of(why),
 		})
 		ss.leases.flushChange(ss.leases.beginChange(m.Sub, live.ID, codec.ChangeEntry{
-			Queue: m.Queue, Kind: codec.ChangeTaken, Offset: m.Offset, Token: m.Token, AtMs: ss.Lease.Now(),
+			Queue: m.Queue, Kind: codec.ChangeTaken, Offset: m.Offset, Token: m.Token, AtMs: ss.readyMs(m, ss.Lease.Now()),
 		}))
 	})
 }

@@ -15,18 +15,6 @@ func (l *List[P]) NoteLoss(sub uint32, nowMs, timeoutMs int64) {
 	s.lostMs, s.doubtMs = nowMs, nowMs+timeoutMs/2
 }
 
-// handOverMs is long enough for the jobs of an ended session to reach the waiting pops.
-const handOverMs = 1000
-
-// NoteShutdown notes that a worker has ended during its shutdown, without releasing a job of a subscription.
-//
-// The oldest pop tends to belong to the worker that a deploy stops next, so the job would visit all old workers. The
-// newest pop, which tends to belong to a replacement, is therefore served first for a moment.
-func (l *List[P]) NoteShutdown(sub uint32, nowMs int64) {
-	s := &l.bySub[sub]
-	s.doubtMs = max(s.doubtMs, nowMs+handOverMs)
-}
-
 // LastLossMs returns the time of the latest call of NoteLoss for a subscription, or 0.
 func (l *List[P]) LastLossMs(sub uint32) int64 { return l.bySub[sub].lostMs }
 

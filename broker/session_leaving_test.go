@@ -1,0 +1,214 @@
+package broker
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/protocol"
+)
+
+func TestALeavingSessionCountsNoLoss(t *testing.T) {
+	for name, c := range map[string]struct {
+		ends   func(*mortal)
+		within time.Duration
+	}{
+		"its will":        {(*mortal).die, fewTicks},
+		"its close grace": {(*mortal).dieSlowly, willGrace + fewTicks},
+		"its timeout":     {(*mortal).cut, 10*time.Second + fewTicks},
+		"its successor":   {func(m *mortal) { m.cut(); m.r.greeted().register("g", fmt.Sprint(m.client)) }, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, nil)
+			admin := r.greeted()
+			admin.createGroup("g", protocol.GroupRules{MaxSessionLosses: 3})
+			admin.sendBodies("jobs", "job")
+			const workers = 3 // the job waits after the third
+			for i := range uint64(workers) {
+				m := r.mortal(i + 1)
+				rows := m.pop(popRequest(m.session, "jobs", 1)).Rows
+				if len(rows) != 1 || rows[0].SessionLosses != 0 {
+					t.Fatalf("worker %d has got %+v", i, rows)
+				}
+				m.leave()
+				c.ends(m)
+				r.tickFor(c.within)
+			}
+			if stats := r.greeted().stats(); stats["sessions_ended_left"] != workers || stats["sessions_died"] != 0 {
+				t.Errorf("%d sessions have left, and %d have died", stats["sessions_ended_left"], stats["sessions_died"])
+			}
+		})
+	}
+}
+
+// fleet starts workers for the jobs of a group that allows three session losses.
+type fleet struct {
+	*rig
+	started uint64
+	elapsed time.Duration // in awaitJob
+}
+
+func newFleet(t *testing.T, rules protocol.GroupRules, jobs ...string) *fleet {
+	t.Parallel()
+	f := &fleet{rig: newRig(t, nil)}
+	rules.MaxSessionLosses = 3
+	f.greeted().createGroup("g", rules)
+	f.greeted().sendBodies("jobs", jobs...)
+	return f
+}
+
+// awaitJob starts a worker, which pops once per second until it gets jobs. It returns none after two minutes.
+func (f *fleet) awaitJob() (m *mortal, p protocol.PopAnswer, waited time.Duration) {
+	f.started++
+	m = f.mortal(f.started)
+	for ; waited < 2*time.Minute; waited += time.Second {
+		if p = m.pop(popRequest(m.session, "jobs", 10)); len(p.Rows) > 0 {
+			break
+		}
+		f.advance(time.Second)
+		m.beatWithWill()
+	}
+	f.elapsed += waited
+	return m, p, waited
+}
+
+func (f *fleet) dead() []protocol.DeadLetter {
+	return f.greeted().dead(protocol.ListDeadRequest{Group: "g"})
+}
+
+func (m *mortal) save(p protocol.PopAnswer, checkpoint string) {
+	m.ok(protocol.OpCheckpoint, 0, &protocol.CheckpointRequest{Session: m.session, Receipt: p.Rows[0].Receipt, Data: []byte(checkpoint)}, nil)
+}
+
+// shutdowns are the ways in which a worker that is shutting down can leave its jobs unfinished.
+var shutdowns = map[string]func(*mortal, protocol.PopAnswer){
+	"it is killed": func(m *mortal, _ protocol.PopAnswer) {
+		m.die()
+		m.r.tickFor(fewTicks)
+	},
+	"it releases them": func(m *mortal, p protocol.PopAnswer) {
+		var releases []protocol.ChangeEntry
+		for _, receipt := range receipts(&p) {
+			releases = append(releases, protocol.ChangeEntry{Receipt: receipt, Ordinal: 1, Cause: protocol.CausePostponed})
+		}
+		m.change(m.session, releases...)
+		m.ok(protocol.OpUnregister, 0, &protocol.UnregisterRequest{Session: m.session}, nil)
+	},
+	"their leases expire": func(m *mortal, _ protocol.PopAnswer) {
+		m.cut()
+		m.r.advance(shortLeaseMs*time.Millisecond + time.Second)
+	},
+}
+
+const shortLeaseMs = 2000
+
+func TestAJobThatStopsItsWorkersWaitsAndBecomesDeadAlone(t *testing.T) {
+	for name, shutDown := range shutdowns {
+		t.Run(name, func(t *testing.T) {
+			f := newFleet(t, protocol.GroupRules{InvisibleMs: shortLeaseMs}, "bad", "healthy")
+			attempts, isHealthyDone := 0, false
+			for m, p, waited := f.awaitJob(); len(p.Rows) > 0; m, p, waited = f.awaitJob() {
+				if len(p.Rows) == 1 && m.bodyOf(&p, 0) == "healthy" {
+					m.acksEach(m.session, receipts(&p))
+					isHealthyDone = true
+					continue
+				}
+				attempts++
+				if mayWait := attempts > 3; !mayWait && waited > 0 || mayWait && attempts < 14 && waited < 25*time.Second {
+					t.Fatalf("attempt %d has started after %v", attempts, waited)
+				}
+				if attempts > 20 {
+					t.Fatal("the job does not become dead")
+				}
+				m.leave()
+				shutDown(m, p)
+			}
+			f.again(func(what string) {
+				if dead := f.dead(); len(dead) != 1 || !isHealthyDone || attempts != 15 || f.elapsed > 25*time.Minute {
+					t.Errorf("%s: after %d attempts in %v, these jobs are dead: %+v", what, attempts, f.elapsed, dead)
+				}
+			})
+		})
+	}
+}
+
+func TestShutdownsNeverBuryAJobThatMakesProgress(t *testing.T) {
+	f := newFleet(t, protocol.GroupRules{}, "job")
+	for attempt := range 16 {
+		m, p, _ := f.awaitJob()
+		if len(p.Rows) != 1 || p.Rows[0].SessionLosses != 0 {
+			t.Fatalf("attempt %d has got %+v", attempt, p.Rows)
+		}
+		m.save(p, fmt.Sprint(attempt))
+		m.leave()
+		shutdowns["it releases them"](m, p)
+	}
+}
+
+func TestOnlyANewCheckpointClearsTheLossesOfAJob(t *testing.T) {
+	for name, c := range map[string]struct {
+		checkpoints []string
+		isDead      bool
+	}{
+		"each attempt advances":              {checkpoints: []string{"1", "2", "3", "4", "5"}},
+		"the first checkpoint comes late":    {checkpoints: []string{"", "", "1", "", "2"}},
+		"each attempt reaches the same data": {checkpoints: []string{"1", "1", "1", "1"}, isDead: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFleet(t, protocol.GroupRules{BackOff: protocol.BackOffFixed, BackOffMinMs: 1000}, "job")
+			var waits []time.Duration
+			for attempt, checkpoint := range c.checkpoints {
+				m, p, waited := f.awaitJob()
+				if len(p.Rows) != 1 {
+					t.Fatalf("attempt %d has not started", attempt)
+				}
+				if waits = append(waits, waited); checkpoint != "" {
+					m.save(p, "begun")
+					m.save(p, checkpoint)
+				}
+				f.advance(2 * willGrace) // no wave of deaths
+				shutdowns["it is killed"](m, p)
+			}
+			if c.checkpoints[0] != "" && slices.Max(waits) < 25*time.Second {
+				t.Errorf("the job has waited only %v between its crashes", waits)
+			}
+			f.again(func(what string) {
+				if dead := f.dead(); len(dead) == 1 != c.isDead {
+					t.Errorf("%s: these jobs are dead: %+v", what, dead)
+				}
+			})
+		})
+	}
+}
+
+func TestAWorkerThatStopsTogetherWithTheBrokerCountsNoLoss(t *testing.T) {
+	for name, c := range map[string]struct {
+		leaseMs          uint32
+		crashes, returns bool
+		losses           uint8
+	}{
+		"the session ends first":      {},
+		"the lease expires first":     {leaseMs: shortLeaseMs},
+		"the broker crashes":          {crashes: true, losses: 1},
+		"the worker returns and dies": {returns: true, losses: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFleet(t, protocol.GroupRules{InvisibleMs: c.leaseMs}, "job")
+			m, _, _ := f.awaitJob()
+			if c.crashes {
+				f.restart()
+			} else if err := f.e.Close(); err != nil {
+				t.Fatal(err)
+			} else {
+				f.open()
+			}
+			if c.returns {
+				f.greeted().beat(m.session, 0)
+			}
+			if _, p, _ := f.awaitJob(); len(p.Rows) != 1 || p.Rows[0].SessionLosses != c.losses {
+				t.Errorf("the next worker has got %+v", p.Rows)
+			}
+		})
+	}
+}
