@@ -388,6 +388,10 @@ func TestOnlyACrashOfAProcessCountsALoss(t *testing.T) {
 	}{
 		"an exit":             {func(*client.Client, func(), context.Context) {}, "sessions_died"},
 		"an exit after Close": {func(c *client.Client, _ func(), _ context.Context) { c.Close() }, "sessions_ended_left"},
+		"an exit after the end of the context and Close": {func(c *client.Client, shutDown func(), _ context.Context) {
+			shutDown()
+			c.Close()
+		}, "sessions_ended_left"},
 		"an exit when Close has cancelled the handler": {func(c *client.Client, _ func(), handler context.Context) {
 			go c.Close()
 			<-handler.Done()

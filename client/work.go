@@ -26,6 +26,8 @@ func BatchWait(d time.Duration) WorkOption { return func(o *ConsumerOptions) { o
 // h runs. If this process dies, another worker gets its jobs at once, and a short outage of the network repeats none of
 // them; see ConsumerOptions.Will for the conditions.
 //
+// Wait for Work to return, or call Client.Close, before the process exits. Otherwise the exit can count as a crash.
+//
 // Work creates the topic and the group if they are missing. A new group gets the profile "jobs": an attempt may take 24
 // hours, and a job is dead after 25 failures.
 //
