@@ -44,7 +44,8 @@ descriptor 3 and writes JSON lines to descriptor 4. Behind a launcher such as np
 LEASEMQ_WORK_SOCKET instead. docs/reference/work-protocol.md describes the lines.
 
 When a job is cancelled or loses its lease, its process group gets SIGTERM and then SIGKILL. SIGTERM or SIGINT
-shuts the worker down gracefully. A second signal ends it and its processes at once.
+shuts the worker down gracefully. A second signal ends it and its processes at once. If a service manager signals
+all processes, the jobs whose commands then exit are released, whatever the exit code.
 
 With --health, /readyz succeeds once all processes have started and registered with the broker, and until the
 shutdown. /healthz succeeds while the worker runs. An outage of the broker changes neither, and a worker that
@@ -220,7 +221,7 @@ func (a *app) workGuardCommand() *cobra.Command {
 		Hidden:           true,
 		Args:             noArguments,
 		PersistentPreRun: func(*cobra.Command, []string) {}, // a wrong address in the environment must not end it
-		Run:              func(*cobra.Command, []string) { work.RunGuard(a.stdin) },
+		Run:              func(*cobra.Command, []string) { work.RunGuard(a.stdin, a.stdout) },
 	}
 }
 

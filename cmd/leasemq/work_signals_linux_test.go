@@ -135,6 +135,71 @@ func TestWorkSignalToAllProcessesChargesNoJob(t *testing.T) {
 	}
 }
 
+// The scripts signal the processes in the place of a service manager, and exit before the worker can have reacted.
+func TestWorkReleasesJobsThatEndWithASignalToAllProcesses(t *testing.T) {
+	t.Parallel()
+	const broadcast = "kill $PPID $LEASEMQ_WORK_GUARD;"
+	const awaitShutdown = "until [ -e stopping ]; do sleep 0.01; done;"
+	for name, c := range map[string]struct{ script, flag string }{
+		"exit code 0":        {`trap 'exit 0' TERM; kill $PPID $LEASEMQ_WORK_GUARD $$; sleep 600`, "--workers=1"},
+		"exit code 1":        {broadcast + "exit 1", "--workers=1"},
+		"exit code 65":       {broadcast + "exit 65", "--workers=1"},
+		"SIGINT":             {"kill -INT $PPID $LEASEMQ_WORK_GUARD", "--workers=1"},
+		"a slow cleanup":     {broadcast + awaitShutdown + "exit 0", "--workers=1"},
+		"persistent, exit":   {"ready; next;" + broadcast + "exit 1", "--persistent"},
+		"persistent, fail":   {"ready; next;" + broadcast + "say fail; next", "--persistent"},
+		"persistent, reject": {"ready; next;" + broadcast + "say reject; next", "--persistent"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorkTest(t, "--max-failures", "1")
+			sent := w.sendText("x")
+			p := w.start(c.script, c.flag)
+			if strings.Contains(c.script, awaitShutdown) {
+				w.await("the shutdown", func() bool { return strings.Contains(p.stderr(), "shutting down") })
+				w.writeFile("stopping", "", 0o644)
+			}
+			p.wantExit(exitOK)
+			if b := w.backlog(); b.Ready != 1 || len(w.attempts(sent)) > 0 {
+				t.Errorf("the job was not released: %+v", b)
+			}
+		})
+	}
+}
+
+func TestWorkKeepsOutcomesThatASignalCannotHaveCaused(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		script, flag string
+		wantDead     bool
+	}{
+		"only the guard is signalled":  {"kill $LEASEMQ_WORK_GUARD", "--until-empty", false},
+		"only the worker is signalled": {"kill $PPID; exit 1", "--workers=1", true},
+		"a done line":                  {"ready; next; kill $PPID $LEASEMQ_WORK_GUARD; say done; next", "--persistent", false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorkTest(t, "--max-failures", "1")
+			w.sendText("x")
+			w.start(c.script, c.flag).wantExit(exitOK)
+			if b := w.backlog(); b.Open != 0 || (b.Dead == 1) != c.wantDead {
+				t.Errorf("backlog: %+v", b)
+			}
+		})
+	}
+}
+
+// "pkill leasemq" signals no job, so it must not signal the guard either.
+func TestWorkGuardLacksTheNameOfTheProgram(t *testing.T) {
+	t.Parallel()
+	w := newWorkTest(t)
+	w.sendText("x")
+	w.drain("cat /proc/$LEASEMQ_WORK_GUARD/comm /proc/$LEASEMQ_WORK_GUARD/cmdline >names")
+	if names := w.file("names"); names == "" || strings.Contains(names, "leasemq") {
+		t.Errorf("the guard's name and command line are %q", names)
+	}
+}
+
 // --kill-after outlasts the test, so only the end of the lease can explain the kill.
 func TestWorkStuckJobEndsWithItsLease(t *testing.T) {
 	t.Parallel()

@@ -23,6 +23,13 @@ import (
 
 const socketDirPrefix = "leasemq-work-"
 
+// guardName is the guard's name in the list of processes. It lacks the program's name, because "pkill leasemq" would
+// otherwise signal the guard, and look like a broadcast.
+const guardName = "work-guard"
+
+// maxPendingSyncs is more than the number of jobs that can end at the same time.
+const maxPendingSyncs = 1 << 30
+
 // guard is a process that kills the process groups of all children when this process dies. Linux's parent-death signal
 // is not enough: it reaches a shell script, but not the encoder that the script has started.
 //
@@ -32,12 +39,14 @@ const socketDirPrefix = "leasemq-work-"
 //	remove GROUP         the process group is gone
 //	deadline GROUP NANOS kill the group after this time, unless a later line replaces the time; 0 means never
 //	sockets PREFIX       remove the sockets with this prefix in the end
+//	sync                 report the signals that have arrived (broadcast.go)
 //	graceful             every child has been added and removed
 //
 // A child is added only after it has started, so every child also has guardEnv, by which the guard finds it on Linux.
 type guard struct {
 	cmd          *exec.Cmd
 	input        io.WriteCloser
+	output       io.Reader
 	will         *willHolder
 	socketPrefix string
 	logger       *slog.Logger
@@ -46,6 +55,7 @@ type guard struct {
 
 func startGuard(command []string, logger *slog.Logger) (*guard, error) {
 	g := &guard{cmd: exec.Command(command[0], command[1:]...), logger: logger}
+	g.cmd.Args[0] = guardName
 	g.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // signals to this process's group must not reach it
 	// The guard of an outer "leasemq work" must not kill this one before it has killed its own groups.
 	g.cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, workEnvPrefix) })
@@ -55,6 +65,9 @@ func startGuard(command []string, logger *slog.Logger) (*guard, error) {
 	}
 	g.cmd.ExtraFiles = []*os.File{g.will.inherited}
 	if g.input, err = g.cmd.StdinPipe(); err == nil {
+		g.output, err = g.cmd.StdoutPipe()
+	}
+	if err == nil {
 		err = g.cmd.Start()
 	}
 	if err != nil {
@@ -96,8 +109,12 @@ func (g *guard) close() {
 const maxExitWait = 5 * time.Second
 
 // RunGuard is the main function of the guard process. It returns when input has ended and the groups are killed.
-func RunGuard(input io.Reader) {
-	signal.Ignore(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
+func RunGuard(input io.Reader, output io.Writer) {
+	signal.Ignore(syscall.SIGPIPE) // a dead worker does not read output
+	setProcessName(guardName)
+	syncs := make(chan struct{}, maxPendingSyncs)
+	defer close(syncs)
+	go reportSignals(output, syncs)
 	groups := map[int]*time.Timer{} // each timer kills its group
 	graceful, socketPrefix := false, ""
 	for lines := bufio.NewScanner(input); lines.Scan(); {
@@ -115,6 +132,8 @@ func RunGuard(input io.Reader) {
 			timer.Reset(cmp.Or(delay, math.MaxInt64))
 		case verb == "sockets":
 			socketPrefix = object
+		case verb == "sync":
+			syncs <- struct{}{}
 		case verb == "graceful":
 			graceful = true
 		}

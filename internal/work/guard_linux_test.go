@@ -61,7 +61,7 @@ func TestGuardKillsAGroupThatWasNeverAdded(t *testing.T) {
 		t.Fatal("the grandchild did not start")
 	}
 
-	RunGuard(strings.NewReader(""))
+	RunGuard(strings.NewReader(""), io.Discard)
 	if _, err := ours.ReadByte(); err != io.EOF {
 		t.Errorf("the grandchild still holds its output: %v", err)
 	}
@@ -105,7 +105,7 @@ func TestProcessThatLeftItsGroupSurvivesGracefulShutdown(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	RunGuard(strings.NewReader(recordingGuard(t, "cat")))
+	RunGuard(strings.NewReader(recordingGuard(t, "cat")), io.Discard)
 	input.Close()
 	if err := cmd.Wait(); err != nil {
 		t.Errorf("the process did not survive: %v", err)

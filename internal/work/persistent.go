@@ -12,6 +12,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/work/attempt"
 )
 
 // child is the conversation with one persistent process.
@@ -207,6 +208,7 @@ func (c *child) serveStep(j *job, line *stepLine) error {
 	case j != nil && j.lease.steps == nil:
 		return fmt.Errorf("the ready line declares no steps for the tag %.40q", j.lease.Tag())
 	case j != nil:
+		line.followsBroadcast = line.Op == "fail" && c.runner.broadcast.hasHappened()
 		return j.lease.steps.serve(line, func(reply *stepReply) { c.send(reply) })
 	case line.Request != 0 && !line.More:
 		reply := line.newReply()
@@ -277,6 +279,9 @@ func (c *child) handle(ctx context.Context, l *lease) error {
 			continue
 		}
 		if ends, outcome := line.outcome(); ends {
+			if attempt.IsFailure(outcome) && ctx.Err() == nil && c.runner.broadcast.hasHappened() {
+				return errRelease // the signal may have ended a subprocess of the handler
+			}
 			if outcome == nil || outcome == client.ErrDuplicate {
 				c.runner.attachResult(l, line)
 			}

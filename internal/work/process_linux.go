@@ -18,6 +18,9 @@ func childAttributes() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 }
 
+// setProcessName sets the name that ps shows, and that pkill and killall match.
+func setProcessName(name string) { os.WriteFile("/proc/self/comm", []byte(name), 0) }
+
 // groupsWithEnv returns the process groups of the processes in this session that were started with the environment
 // entry. A daemon that has left the session is not among them.
 func groupsWithEnv(entry string) (groups []int) {

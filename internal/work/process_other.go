@@ -17,6 +17,8 @@ func childAttributes() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgi
 
 func (*children) reapOrphans(context.Context) {}
 
+func setProcessName(string) {}
+
 func groupsWithEnv(string) []int { return nil }
 
 func unnamedFile() (*os.File, error) {

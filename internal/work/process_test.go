@@ -2,10 +2,7 @@ package work
 
 import (
 	"context"
-	"os"
 	"os/exec"
-	"os/signal"
-	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,10 +12,6 @@ import (
 
 func TestChildThatDiesJustBeforeTheShutdownIsNotBlamed(t *testing.T) {
 	testsize.NeedPrograms(t, "sh")
-	// The tests of the guard ignore SIGTERM, and a child would inherit that.
-	handled := make(chan os.Signal, 1)
-	signal.Notify(handled, syscall.SIGTERM)
-	defer signal.Stop(handled)
 	for _, c := range []struct {
 		script        string
 		shutdownAfter time.Duration

@@ -39,6 +39,8 @@ type stepLine struct {
 	Save []string `json:"save"` // see saves_handled in the job line
 
 	report *report // has the fields that other types of lines have too
+
+	followsBroadcast bool // set for a fail line if all processes have been signalled
 }
 
 type childLine struct {
@@ -130,6 +132,10 @@ var stepOps = map[string]stepOp{
 		return nil
 	}},
 	"fail": {inOrder: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, _ *stepReply) error {
+		if l.followsBroadcast { // the failure must be neither saved nor compensated for
+			a.AbandonRun(l.Name)
+			return a.Stop(errRelease)
+		}
 		return a.Fail(l.Name, l.failedTry())
 	}},
 	"misfit": {inOrder: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, _ *stepReply) error {

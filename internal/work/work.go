@@ -96,8 +96,9 @@ type runner struct {
 	guard  *guard
 	env    []string
 
-	children children
-	running  runningJobs
+	broadcast *broadcastWatch
+	children  children
+	running   runningJobs
 
 	stopping context.Context // ends when no more messages are to be popped
 	stop     context.CancelFunc
@@ -137,6 +138,7 @@ func Run(ctx context.Context, c *client.Client, o Options) error {
 	r.env = append(r.env, guardEnv(g.cmd.Process.Pid))
 	r.stopping, r.stop = context.WithCancel(ctx)
 	defer r.stop()
+	r.broadcast = watchBroadcast(g, r.stopping.Done())
 
 	defer context.AfterFunc(ctx, r.logShutdown)()
 

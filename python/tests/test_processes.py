@@ -90,6 +90,34 @@ def test_a_signal_to_all_processes_lets_the_job_finish(project, sender, kind, wa
     assert project.drain() == [pid, "finished", "stop", "stop"]
 
 
+@pytest.mark.parametrize(
+    "body",
+    ["encode()", "with suppress(Exception): step.run('a', encode)", "step.options(retries=0).run('a', encode)"],
+    ids=["handler", "handled step", "last try of a step"],
+)
+def test_a_signal_to_all_processes_fails_no_job_through_its_subprocess(project, sender, body):
+    project.group("--max-failures", "1")
+    project.write(f"""
+        import subprocess
+        from contextlib import suppress
+        from leasemq import step
+
+        def encode() -> None:
+            if not os.path.exists("signalled"):
+                os.mkdir("signalled")
+                everyone = f"{{os.getppid()}} {{os.environ['LEASEMQ_WORK_GUARD']}} {{os.getpid()}} $$"
+                subprocess.run(["sh", "-c", "kill " + everyone], check=True)
+            note("encoded")
+
+        @app.handler("t", group="g", steps={"step" in body})
+        def handle(job):
+            {body}
+    """)
+    sender.send("t", "x")
+    assert project.start().wait(PATIENCE) == 0
+    assert project.drain() == ["encoded"]
+
+
 def test_sigterm_to_an_idle_process_replaces_it(project, sender):
     project.write("""
         app.on_startup(lambda: note("start"))
