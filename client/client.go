@@ -70,10 +70,12 @@ type Options struct {
 	// call Client.Close. The error matches ErrLoginFailed or ErrLoginRequired.
 	OnLoginRefused func(err error)
 
-	// BehindProxy states that the client reaches the broker through a proxy, a sidecar or a load balancer. Without it,
-	// a refused connection counts as proof that the broker is down, so handlers keep running although other workers may
-	// get their jobs. With it, they are cancelled before their session times out, as with StopInOutage. It applies to all
-	// sessions, except those with ContinueInOutage. Client.Work and task.Mux.Work keep their will.
+	// BehindProxy states that the client reaches the broker through a proxy, a sidecar or a load balancer. A refused
+	// connection then does not prove that the broker is down, so handlers are cancelled before their session times out, as
+	// with StopInOutage. That applies to all sessions, except those with ContinueInOutage.
+	//
+	// The client does the same without this option if the broker sees another port than that of the client's socket. Set
+	// it for a proxy that keeps the port.
 	BehindProxy bool
 
 	// Shard, if set, is the shard that the address must lead to. The client refuses a broker that has another name,

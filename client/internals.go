@@ -50,10 +50,6 @@ func (c clientInternals) ShareWill(share clienthook.ShareSocket) {
 	c.Owner.link.will.share.Store(&share)
 }
 
-// AvoidWillBehindProxy makes the client use the close grace instead of a will on every connection that leads through a proxy.
-// Call it before any consumer runs.
-func (c clientInternals) AvoidWillBehindProxy() { c.Owner.link.will.avoidsProxies.Store(true) }
-
 func (c clientInternals) GroupRules(ctx context.Context, name string) (GroupRules, error) {
 	return c.Owner.groupRules(ctx, name)
 }

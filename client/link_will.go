@@ -41,8 +41,6 @@ type will struct {
 	isRenewed atomic.Bool   // renew is running
 	share     atomic.Pointer[clienthook.ShareSocket]
 
-	avoidsProxies atomic.Bool // see clientInternals.AvoidWillBehindProxy
-
 	closedSessions atomic.Pointer[[]*Session] // those that relied on the will when the client was closed
 	reported       sync.Map                   // see warnOnce
 
@@ -66,14 +64,8 @@ func (w *will) obstacle() string {
 		return "the client has its own Options.Dialer, which may not expect a second connection"
 	case !w.link.limits.Load().wills:
 		return "the broker is near its limit on connections"
-	case w.isBehindAvoidedProxy():
-		return "the worker is behind a proxy, and was started without --behind-proxy"
 	}
 	return ""
-}
-
-func (w *will) isBehindAvoidedProxy() bool {
-	return w.avoidsProxies.Load() && w.link.limits.Load().proxied
 }
 
 // isReliedOn reports whether the will replaces the close grace. It stays true while the link reconnects.
@@ -163,9 +155,6 @@ func (w *will) run(ctx context.Context, main *conn, request protocol.OpenWillReq
 			case <-ctx.Done():
 			}
 			continue
-		}
-		if w.isBehindAvoidedProxy() { // the first connection is older than that setting
-			return
 		}
 		carrier, err := w.open(ctx, main, request)
 		if err == nil {

@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"context"
+	"errors"
 	"io"
 	"log/slog"
 	"net"
@@ -350,13 +351,13 @@ func (w *warnings) count(text string) int {
 func TestAWorkerSaysOnceWhatEndangersItsJobs(t *testing.T) {
 	dialer := func(_ context.Context, addr string) (net.Conn, error) { return net.Dial("tcp", addr) }
 	for name, c := range map[string]struct {
-		dial             client.Options
-		direct           bool
-		permits          int
-		proxy, hasNoWill int
+		dial      client.Options
+		direct    bool
+		permits   int
+		hasNoWill int
 	}{
 		"a direct connection": {direct: true},
-		"a proxy":             {permits: 10, proxy: 1},
+		"a proxy":             {permits: 10},
 		"a stated proxy":      {dial: client.Options{BehindProxy: true}, permits: 10},
 		"a dialer":            {dial: client.Options{Dialer: dialer}, direct: true, hasNoWill: 1},
 		"a refused will":      {dial: client.Options{BehindProxy: true}, permits: 1, hasNoWill: 1},
@@ -373,10 +374,39 @@ func TestAWorkerSaysOnceWhatEndangersItsJobs(t *testing.T) {
 			testwait.Until(t, "the warnings", func() bool { return second.Session() != nil && log.count("has no will") >= c.hasNoWill })
 			worker.Close()
 			<-ended
-			if log.count("behind a proxy") != c.proxy || log.count("has no will") != c.hasNoWill {
+			if log.count("proxy") != 0 || log.count("has no will") != c.hasNoWill {
 				t.Errorf("the log:\n%s", &log.text)
 			}
 		})
+	}
+}
+
+func TestHandlersStopWhenANoticedProxyRefusesConnections(t *testing.T) {
+	w := newWillTest(t, 10)
+	ctx := t.Context()
+	if err := w.admin.CreateGroupWith(ctx, "g", client.GroupOptions{Heartbeat: 200 * time.Millisecond, SessionTimeout: time.Second}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := w.admin.Producer(client.ProducerOptions{Create: true}).Send(ctx, &client.Message{Topic: "t"}); err != nil {
+		t.Fatal(err)
+	}
+	var running sync.WaitGroup
+	defer running.Wait()
+	worker, handlers := w.dial(w.proxy.Addr().String(), client.Options{}), make(chan context.Context, 10)
+	defer worker.Close()
+	running.Go(func() {
+		worker.Consumer("g", "t", client.ConsumerOptions{}).Run(ctx, func(ctx context.Context, _ *client.Delivery) error {
+			handlers <- ctx
+			<-ctx.Done()
+			return ctx.Err()
+		})
+	})
+	handler := <-handlers
+	w.proxy.Close()
+	w.cut()
+	testwait.Until(t, "the cancellation of the handler", func() bool { return handler.Err() != nil })
+	if cause := context.Cause(handler); !errors.Is(cause, client.ErrSessionLost) {
+		t.Errorf("the handler was cancelled with %v, want ErrSessionLost", cause)
 	}
 }
 

@@ -6,21 +6,15 @@ const (
 		"and a connection that is lost for that long can repeat them"
 	lostWillWarning = "the worker has lost its will and cannot replace it yet, " +
 		"so a crash would move its jobs only after the session timeout"
-	proxyWarning = "the worker seems to be behind a proxy, " +
-		"so its jobs can run twice if the proxy refuses connections while the broker is up"
 )
 
 // warnAboutHandOver logs what keeps the current connection from protecting the jobs of a consumer's session.
 func (w *will) warnAboutHandOver(s *Session) {
-	limits := w.link.limits.Load()
-	if !s.ownedByConsumer || limits.inProcess {
+	if !s.ownedByConsumer || w.link.limits.Load().inProcess {
 		return
 	}
 	if reason := w.obstacle(); s.wantsWill && reason != "" {
 		w.warnOnce(noWillWarning, reason)
-	}
-	if limits.proxied && s.outage == ContinueWhileDown && provesDown(signRefused, w.link.route(), s.outage) {
-		w.warnOnce(proxyWarning, "the broker sees another port than the worker's; set --behind-proxy, or Options.BehindProxy in Go")
 	}
 }
 

@@ -16,13 +16,13 @@ import (
 // the network may be partitioned, and the broker then ends the session after its timeout and redelivers the messages.
 //
 // A cluster is never known to be down, because another node may take over. With a cluster, or with a list of addresses,
-// ContinueWhileDown therefore means StopInOutage. It also does with Options.BehindProxy.
+// ContinueWhileDown therefore means StopInOutage. It also does behind a proxy; see Options.BehindProxy.
 type OutageRule uint8
 
 const (
 	// ContinueWhileDown keeps handlers running while the broker is known to be down. If the broker is silent, it
-	// cancels them before the session times out. Set Options.BehindProxy if a proxy, load balancer or firewall can
-	// refuse connections while the broker is up.
+	// cancels them before the session times out. Set Options.BehindProxy if a firewall, or a proxy that the client
+	// cannot notice, can refuse connections while the broker is up.
 	ContinueWhileDown OutageRule = iota
 	// StopInOutage cancels handlers before the session times out, whatever caused the outage.
 	StopInOutage
@@ -54,10 +54,12 @@ func signOf(err error) outageSign {
 // route is what a client knows of its way to the broker.
 type route struct {
 	failsOver   bool // another node may take over
-	behindProxy bool // see Options.BehindProxy
+	behindProxy bool // the user has stated a proxy, or the latest connection has revealed one
 }
 
-func (l *link) route() route { return route{l.failsOver(), l.opts.BehindProxy} }
+func (l *link) route() route {
+	return route{l.failsOver(), l.opts.BehindProxy || l.limits.Load().proxied}
+}
 
 // provesDown reports whether a session with the given rule may conclude from a sign that no broker can deliver its jobs
 // to another worker.

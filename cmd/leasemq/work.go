@@ -68,7 +68,6 @@ func (a *app) workCommand() *cobra.Command {
 		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault),
 		PreRunE: func(c *cobra.Command, args []string) error {
 			o.Consumer.Will = !c.Flags().Changed("close-grace")
-			o.BehindProxy = a.behindProxy
 			o.Command, o.Consumer.Profile = args, profile.value
 			o.StdoutIsResult = result.value == "stdout"
 			o.ParseRules = workRulesParser(profile.value)
@@ -107,8 +106,8 @@ func (a *app) workCommand() *cobra.Command {
 			"0 waits for the session timeout (default: at once if the worker has died, and otherwise at the session timeout; "+
 			"700ms without a will)")
 	flags.BoolVar(&a.behindProxy, "behind-proxy", false,
-		"the broker is behind a proxy or load balancer: leave a will, which takes a second connection, "+
-			"and stop jobs before their session times out if connections are refused")
+		"stop jobs before their session times out if connections are refused, as behind a proxy or load balancer "+
+			"(default: only if the worker notices a proxy)")
 	return c
 }
 

@@ -55,16 +55,15 @@ func (w *workTest) startProxy() (addr string, accepted *atomic.Int32) {
 	return listener.Addr().String(), accepted
 }
 
-func TestWorkTakesOneConnectionOfAProxyUnlessItAsksForAWill(t *testing.T) {
+func TestWorkHasAWillBehindAProxyUnlessItHasACloseGrace(t *testing.T) {
 	t.Parallel()
 	for flag, want := range map[string]struct {
 		afterCrashSeconds string
 		connections       int32
-		warnsOfWill       bool
-		warnsOfProxy      bool
 	}{
-		"--workers=1":    {"0.7", 1, true, true},
-		"--behind-proxy": {"0", 2, false, false},
+		"--workers=1":      {"0", 2},
+		"--behind-proxy":   {"0", 2},
+		"--close-grace=2s": {"2", 1},
 	} {
 		t.Run(flag, func(t *testing.T) {
 			w := newWorkTest(t)
@@ -76,10 +75,9 @@ func TestWorkTakesOneConnectionOfAProxyUnlessItAsksForAWill(t *testing.T) {
 			if got := accepted.Load(); got != want.connections {
 				t.Errorf("the worker has opened %d connections, want %d", got, want.connections)
 			}
-			w.await("the expected log", func() bool {
-				log := worker.stderr()
-				return strings.Contains(log, "has no will") == want.warnsOfWill && strings.Contains(log, "set --behind-proxy") == want.warnsOfProxy
-			})
+			if log := worker.stderr(); strings.Contains(log, "has no will") || strings.Contains(log, "proxy") {
+				t.Errorf("the worker has warned:\n%s", log)
+			}
 		})
 	}
 }

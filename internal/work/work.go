@@ -53,8 +53,6 @@ type Options struct {
 	// its process group above which it is replaced. 0 means no limit.
 	MaxJobs        int
 	MaxMemoryBytes int64
-	// BehindProxy is the client's Options.BehindProxy. Without it, Consumer.Will does not apply behind a proxy.
-	BehindProxy bool
 	// ParseRules reads the group rules that a persistent child states.
 	ParseRules ParseRules
 	// Health learns when the consumers have registered. It may be nil.
@@ -126,10 +124,6 @@ func Run(ctx context.Context, c *client.Client, o Options) error {
 	}
 	defer g.close()
 	clienthook.Of(c).ShareWill(g.will.share)
-	// A proxy may have no room for the will's connection, and a sidecar may end before it has passed the will on.
-	if !o.BehindProxy {
-		clienthook.Of(c).AvoidWillBehindProxy()
-	}
 	r := &runner{Options: o, client: c, guard: g}
 	// Variables of an outer "leasemq work" describe another job.
 	r.env = slices.DeleteFunc(append(os.Environ(), o.Env...), func(v string) bool {

@@ -16,7 +16,7 @@ The other flags are those of "leasemq work". The most common ones are:
   --max-jobs N       replace a process after N jobs
   --max-memory SIZE  replace a process that uses more than SIZE, such as 8GiB
   --health :PORT     serve /readyz and /healthz for probes
-  --behind-proxy     the broker is behind a proxy or load balancer, whose outages must not run a job twice
+  --behind-proxy     the broker is behind a proxy or load balancer, even if the worker does not notice one
 """
 
 from __future__ import annotations
