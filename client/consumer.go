@@ -66,7 +66,8 @@ type ConsumerOptions struct {
 	Workers int
 	// Prefetch is the number of messages to lease in advance, beyond those that handlers are working on. Their leases
 	// are renewed while they wait. With a negative value, a message is popped only when a handler is free to start it.
-	// That is always so in a group that is ordered or fair, or has key limits or a rate.
+	// That is always so in a group that is ordered or fair, or has key limits or a rate, or a MaxSessionLosses below 3.
+	// A message whose StartWithin passes while it waits is not started.
 	//
 	// The default, 0, prefetches as many messages as the handlers have recently finished in 50 ms. That is hundreds for
 	// handlers that take microseconds, and none for handlers that take a second. If a handler is unusually slow, the
@@ -79,7 +80,8 @@ type ConsumerOptions struct {
 	Batch int
 	// BatchWait is how long RunBatch waits for a batch to fill, counted from the arrival of its first message. The
 	// leases are renewed meanwhile, and a shutdown releases them without counting a failure. The wait ends early when a
-	// lease has used half of the time that it can last, or when a message has lost two sessions. Default: no wait.
+	// lease has used half of the time that it can last, or a message half of the time until its StartWithin ends. A message
+	// does not wait if it has lost two sessions, or if one more loss would make it dead. Default: no wait.
 	BatchWait time.Duration
 
 	// ReuseMemory lets Run and RunBatch reuse the memory of messages that are done, which saves CPU time if handlers

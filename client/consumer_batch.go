@@ -24,8 +24,8 @@ func (r *consumerRun) deferBatch(now time.Time) bool {
 	if r.batchWait == 0 {
 		return false
 	}
-	due := r.buffer[0].arrivedAt.Add(r.batchWait)
-	if len(r.buffer) >= r.batch || !now.Before(due) || slices.ContainsFunc(r.buffer, (*job).cannotWait) {
+	due := r.batchDue(now)
+	if !now.Before(due) {
 		r.session.markProgress() // the handler gets the whole of GroupOptions.Stalled
 		r.session.collecting.Store(false)
 		return false
@@ -40,9 +40,25 @@ func (r *consumerRun) deferBatch(now time.Time) bool {
 // suspectLosses is the number of session losses from which the broker may deliver a message alone.
 const suspectLosses = 2
 
-// cannotWait reports whether the batch of j must start although it is neither full nor due. The batch of a suspect
-// cannot fill, because its session gets nothing else. The caller holds r.mu.
-func (j *job) cannotWait() bool { return j.mustStart || j.d.SessionLosses >= suspectLosses }
+// batchDue returns when the first batch in the buffer must start. The caller holds r.mu.
+func (r *consumerRun) batchDue(now time.Time) time.Time {
+	if len(r.buffer) >= r.batch {
+		return now
+	}
+	// The batch of a suspect cannot fill, because its session gets nothing else. With a lower limit, a job must not wait
+	// if the next loss would make it dead.
+	losses := min(suspectLosses, r.maxLosses(now)-1)
+	due := r.buffer[0].arrivedAt.Add(r.batchWait)
+	for _, j := range r.buffer {
+		if j.mustStart || j.d.SessionLosses >= losses {
+			return now
+		}
+		if half := j.arrivedAt.Add(j.startBy.Sub(j.arrivedAt) / 2); !j.startBy.IsZero() && half.Before(due) {
+			due = half
+		}
+	}
+	return due
+}
 
 // startBatchEarly ends the wait of the batch that has the buffered job j, whose lease cannot last much longer. If the job
 // were released instead, its next delivery would wait again, and it might never run. The result is false if no worker is

@@ -19,6 +19,7 @@ const (
 type job struct {
 	d         *Delivery // the delivery that the handler receives
 	arrivedAt time.Time // when the pop's answer arrived
+	startBy   time.Time // see latestStart
 
 	older, newer *job // links in consumerRun.jobs
 	nextRunning  *job // link in consumerRun.running

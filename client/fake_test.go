@@ -207,6 +207,8 @@ func (p *peer) serve(hello protocol.HelloAnswer, mute bool, bye *goodbye) {
 			close(p.chosen)
 		case r.Opcode == protocol.OpSetFilter && filter.Decode(r.body) == nil && filter.DryRun: // see checkFilter
 			p.answer(r, protocol.OK, &protocol.SetFilterAnswer{})
+		case r.Opcode == protocol.OpShowRules: // see askForLossLimit
+			p.refuse(r, protocol.NotAllowed, "")
 		case !first:
 			p.frames <- r
 		case mute:
