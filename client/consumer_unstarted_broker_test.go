@@ -232,3 +232,33 @@ func TestARunningConsumerStopsPrefetchingWhenTheLimitOnLossesIsLowered(t *testin
 		}
 	})
 }
+
+func TestTheDeadlineOfARescheduledJobCountsFromItsNewTime(t *testing.T) {
+	const jobs, delay, within = 10, 10 * time.Minute, 4500 * time.Millisecond
+	inHouse(t, func(t *testing.T, h *house) {
+		c, _ := h.process()
+		defer c.Close()
+		h.createJobs(c, client.GroupOptions{})
+		producer := c.Producer(client.ProducerOptions{})
+		for range jobs {
+			sent, err := producer.Send(t.Context(), &client.Message{Topic: "jobs", Delay: time.Minute, StartWithin: within})
+			if err != nil {
+				t.Fatal(err)
+			}
+			id, _ := sent.Delayed()
+			if _, err := c.Reschedule(t.Context(), "jobs", id, delay, time.Time{}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		var started atomic.Int32
+		defer h.runConsumer(c, client.ConsumerOptions{Prefetch: jobs}, func(context.Context, *client.Delivery) error {
+			started.Add(1)
+			time.Sleep(time.Second)
+			return nil
+		})()
+		time.Sleep(delay + time.Minute)
+		if dead := h.deadJobs(c); started.Load() != jobs/2 || len(dead) != jobs/2 {
+			t.Errorf("%d jobs started and %d are dead, want %d of each", started.Load(), len(dead), jobs/2)
+		}
+	})
+}
