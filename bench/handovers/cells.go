@@ -86,10 +86,6 @@ func (c cell) String() string {
 
 func (c cell) hasLargeHeap() bool { return c.Event == slowDeath || c.Event == pause }
 
-func (c cell) hasWill() bool {
-	return c.Path != haproxy || c.Worker == goWork || c.Worker == goClose
-}
-
 func allCells() []cell {
 	var cells []cell
 	for _, e := range events {

@@ -83,7 +83,7 @@ func findMisses(c cell, r result) []finding {
 		mayBeChance := p.slowest != stayed && (got == afterCloseGrace || got == afterSessionTimeout && !c.Path.keepsFIN())
 		found = append(found, finding{fmt.Sprintf("%v instead of %v", got, p.slowest), mayBeChance})
 	}
-	if r.Overlaps > 0 && !p.mayOverlap {
+	if r.Overlaps > 0 {
 		found = append(found, finding{"attempts overlapped", r.Death > maxExitWait})
 	}
 	miss(r.Repeats > 0, "%s ran again", count(r.Repeats, "finished job", "finished jobs"))
@@ -120,7 +120,7 @@ func findRegressions(c cell, r, previous result) []finding {
 	if previous.Overlaps == 0 { // otherwise it was too fast
 		worse(now > before, now, previous.speedOn(c.Path))
 	}
-	worse(r.Overlaps > 0 && previous.Overlaps == 0 && !c.promise().mayOverlap, "an overlap", "none")
+	worse(r.Overlaps > 0 && previous.Overlaps == 0, "an overlap", "none")
 	worse(r.Repeats > 0 && previous.Repeats == 0, count(r.Repeats, "repeated job", "repeated jobs"), "none")
 	worse(r.Losses > 0 && previous.Losses == 0, count(r.Losses, "loss", "losses"), "none")
 	return found

@@ -40,9 +40,6 @@ func TestJudge(t *testing.T) {
 		"a cluster has a longer close grace": {
 			cell: cell{kill, goWork, follower}, result: crashAfterGrace, previous: crashAtOnce,
 		},
-		"a worker without a will may use the close grace": {
-			cell: cell{kill, python, haproxy}, result: crashAfterGrace, previous: crashAfterGrace,
-		},
 		"load may explain a close grace": {
 			cell: cell{kill, goWork, direct}, result: crashAfterGrace, previous: crashAfterGrace,
 			want: []string{chance + "close grace instead of at once"},
@@ -62,9 +59,6 @@ func TestJudge(t *testing.T) {
 		"a deploy with mixed versions may bury jobs only if the previous release counts losses": {
 			judge: mixed, cell: cell{deploy, goWork, direct}, result: result{Moves: 9, Losses: 9, Dead: 2}, previous: cleanMove,
 			want: []string{chance + "2 dead jobs, but none in the previous release", chance + "9 losses, but none in the previous release"},
-		},
-		"a slow death without a will may overlap": {
-			cell: cell{slowDeath, command, haproxy}, result: overlap, previous: crashAfterGrace,
 		},
 		"an overlap fails even if the previous release had it": {
 			cell: cell{slowDeath, command, direct}, result: overlap, previous: overlap,

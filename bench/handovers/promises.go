@@ -10,19 +10,14 @@ type promise struct {
 	slowest              speed
 	minLosses, maxLosses int
 	dead                 int
-	mayOverlap           bool
 	maxDown              int // workers
 }
 
 func (c cell) promise() promise {
-	afterDeath := atOnce
-	if !c.hasWill() {
-		afterDeath = afterCloseGrace
-	}
 	crash := func(slowest speed) promise { return promise{slowest: slowest, minLosses: 1, maxLosses: 1} }
 	switch c.Event {
 	case kill:
-		return crash(afterDeath)
+		return crash(atOnce)
 	case backlog:
 		return promise{slowest: atOnce, minLosses: 2, maxLosses: 2}
 	case reboot:
@@ -31,8 +26,6 @@ func (c cell) promise() promise {
 		return promise{slowest: atOnce, maxDown: numEvictable / 2}
 	case slowDeath, pause:
 		switch {
-		case !c.hasWill(): // the close grace runs while the handler dies
-			return promise{slowest: afterCloseGrace, minLosses: 1, maxLosses: 1, mayOverlap: true}
 		case c.Path.isDirect() && c.Worker == goWork:
 			return crash(atOnce)
 		case c.Event == pause && !c.Path.keepsFIN() && c.Worker == goWork: // the pause distorts the will's age
@@ -40,15 +33,7 @@ func (c cell) promise() promise {
 		}
 		return crash(afterCloseGrace)
 	case deploy, deployKill, deployTen:
-		return promise{slowest: afterDeath}
-	case outage:
-		if !c.hasWill() { // the worker takes the proxy's refusal for a stopped broker, and keeps its two jobs running
-			return promise{slowest: afterCloseGrace, maxLosses: 2, mayOverlap: true}
-		}
-	case restart:
-		if !c.hasWill() { // the proxy refuses no connection, so the worker stops its handlers
-			return promise{slowest: afterCloseGrace}
-		}
+		return promise{slowest: atOnce}
 	case poison:
 		const maxSessionLosses = 3 // of the profile "jobs"
 		return promise{slowest: afterCloseGrace, minLosses: maxSessionLosses, maxLosses: maxSessionLosses, dead: 1}
