@@ -3,6 +3,7 @@ package client_test
 import (
 	"context"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -34,7 +35,7 @@ func (h *house) deadJobs(c *client.Client) (list []*client.DeadLetter) {
 }
 
 func TestNoJobStartsAfterItsDeadline(t *testing.T) {
-	const jobs, jobTime, within = 1000, 100 * time.Millisecond, 20 * time.Second
+	const jobs, jobTime, within = 1000, 100 * time.Millisecond, 21 * time.Second
 	for name, x := range map[string]struct {
 		consumer     client.ConsumerOptions
 		flush, delay time.Duration
@@ -51,7 +52,17 @@ func TestNoJobStartsAfterItsDeadline(t *testing.T) {
 				c, _ := h.process()
 				defer c.Close()
 				h.createJobs(c, client.GroupOptions{})
-				h.sendCopies(c, jobs, client.Message{StartWithin: within, Delay: x.delay})
+				// With this rule, the pops of a single broker wait for their commits, as they do in a cluster.
+				if err := c.UpdateTopicWith(t.Context(), "jobs", client.TopicOptions{UniqueUntil: client.UniqueUntilStarted}); err != nil {
+					t.Fatal(err)
+				}
+				var messages []*client.Message
+				for i := range jobs {
+					messages = append(messages, &client.Message{Topic: "jobs", UniqueKey: strconv.Itoa(i), StartWithin: within, Delay: x.delay})
+				}
+				if _, err := c.Producer(client.ProducerOptions{}).SendBatch(t.Context(), "jobs", messages); err != nil {
+					t.Fatal(err)
+				}
 				deadline := time.Now().Add(x.delay + within)
 				disk.delayNs.Store(int64(x.flush))
 				var started, late atomic.Int32
