@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"testing"
@@ -42,7 +43,7 @@ func TestALeavingSessionCountsNoLoss(t *testing.T) {
 	}
 }
 
-// fleet starts workers for the jobs of a group that allows three session losses.
+// fleet starts workers for the jobs of a group that allows three session losses by default.
 type fleet struct {
 	*rig
 	started uint64
@@ -52,7 +53,7 @@ type fleet struct {
 func newFleet(t *testing.T, rules protocol.GroupRules, jobs ...string) *fleet {
 	t.Parallel()
 	f := &fleet{rig: newRig(t, nil)}
-	rules.MaxSessionLosses = 3
+	rules.MaxSessionLosses = cmp.Or(rules.MaxSessionLosses, 3)
 	f.greeted().createGroup("g", rules)
 	f.greeted().sendBodies("jobs", jobs...)
 	return f
@@ -106,7 +107,7 @@ const shortLeaseMs = 2000
 func TestAJobThatStopsItsWorkersWaitsAndBecomesDeadAlone(t *testing.T) {
 	for name, shutDown := range shutdowns {
 		t.Run(name, func(t *testing.T) {
-			f := newFleet(t, protocol.GroupRules{InvisibleMs: shortLeaseMs}, "bad", "healthy")
+			f := newFleet(t, protocol.GroupRules{InvisibleMs: shortLeaseMs, MaxSessionLosses: 2}, "bad", "healthy")
 			attempts, isHealthyDone := 0, false
 			for m, p, waited := f.awaitJob(); len(p.Rows) > 0; m, p, waited = f.awaitJob() {
 				if len(p.Rows) == 1 && m.bodyOf(&p, 0) == "healthy" {
@@ -211,4 +212,29 @@ func TestAWorkerThatStopsTogetherWithTheBrokerCountsNoLoss(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestAWorkerThatIsLateAfterAGracefulRestartCanStillAckOrReclaim(t *testing.T) {
+	isLate := func(t *testing.T, leaseMs uint32, by time.Duration) (*fleet, *mortal, []byte) {
+		f := newFleet(t, protocol.GroupRules{InvisibleMs: leaseMs}, "job")
+		m, p, _ := f.awaitJob()
+		if err := f.e.Close(); err != nil {
+			t.Fatal(err)
+		}
+		f.open()
+		f.advance(by)
+		return f, m, p.Rows[0].Receipt
+	}
+	t.Run("its lease has expired", func(t *testing.T) {
+		f, m, receipt := isLate(t, 7000, 8*time.Second)
+		f.greeted().acksEach(m.session, [][]byte{receipt})
+	})
+	t.Run("its session has ended", func(t *testing.T) {
+		f, m, receipt := isLate(t, 0, 12*time.Second)
+		r := registration("1", 2, receipt)
+		r.Previous = m.session
+		if got := f.greeted().registered(r).Reclaimed[0]; got.Status != protocol.OK {
+			t.Errorf("the reclaim is answered with %v", got.Status)
+		}
+	})
 }

@@ -334,9 +334,12 @@ const (
 	// ChangeProgressed clears the session losses of a leased message. It has no ordinal and no time, and needs
 	// InterruptionsFormat.
 	ChangeProgressed ChangeKind = 14
+	// ChangeExcused ends the lease of an absent holder as ABANDON does, but counts no loss. The holder can still ack or
+	// reclaim the message. It has no ordinal, and needs InterruptionsFormat.
+	ChangeExcused ChangeKind = 15
 )
 
-// InterruptionsFormat is the first format version that has ChangeLost and ChangeProgressed.
+// InterruptionsFormat is the first format version that has ChangeLost, ChangeProgressed and ChangeExcused.
 const InterruptionsFormat = 14
 
 // ChangeEntry is a change to one lease. AtMs is the new deadline or, if the lease ends, the time at which the message

@@ -39,7 +39,7 @@ const (
 	endedStalled   ending = 15 // the broker revoked the lease of a stalled holder; the receipt is invalid
 
 	endedSuspended ending = 16 // the job waits for one of its steps; the attempt does not count
-	// Like endedExpired, but it counts as a session loss; see ABANDON and ChangeLost. It needs format version 7.
+	// Like endedExpired, but the holder was absent or shutting down. It needs format version 7.
 	endedAbandoned ending = 20
 
 	// These two values refine endedDiscarded. They exist only in memory; see stored.

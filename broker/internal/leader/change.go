@@ -289,10 +289,12 @@ func (ls *leases) flushChange(rec *codec.Change) {
 func (ls *leases) loseAttempt(s *heartbeat.Session, m codec.Attempted, losses uint8) (dead bool) {
 	g, _ := ls.State.Sessions.GroupByID(s.Group)
 	limit, alone := g.Rules.Limits.SessionLosses, ls.State.Leases.RunsAlone(s.Slot)
-	dead = (alone || limit <= lease.SuspectLosses) && ls.dead.ReachesLimit(g.ID, &m, int(losses)+1, limit)
+	live := ls.State.Sessions.LiveAt(s.Slot)
+	isLeaving := live != nil && live.IsLeaving() // a low limit is meant for crashes, so a shutdown buries only a suspect
+	dead = (alone || limit <= lease.SuspectLosses && !isLeaving) && ls.dead.ReachesLimit(g.ID, &m, int(losses)+1, limit)
 	ended := deadletter.Attempt{End: codec.AttemptLost, Session: s.ID, Message: m}
-	switch died, live := ls.sessions.hasDied(s.Slot), ls.State.Sessions.LiveAt(s.Slot); {
-	case live != nil && live.IsLeaving():
+	switch died := ls.sessions.hasDied(s.Slot); {
+	case isLeaving:
 		ended.Error, ended.Print = interruptedText, interruptedPrint
 	case died && alone:
 		ended.Error, ended.Print = processDiedAloneText, processDiedAlonePrint

@@ -147,8 +147,9 @@ func (ss *sessions) interruptHeld(s *heartbeat.Session, live *heartbeat.Live, ca
 // interruptCrashed handles a job whose worker is gone without having announced a shutdown. It reports whether it has
 // released the job. Otherwise the caller counts a loss.
 func (ss *sessions) interruptCrashed(live *heartbeat.Live, m codec.Attempted) (isReleased bool) {
-	if ss.Log.Recovery().CleanStop && !live.HasReturned() { // it has probably shut down together with the broker
-		return ss.releaseUncounted(live, m, brokerStoppedText)
+	hasStoppedWithBroker := ss.Log.Recovery().CleanStop && !live.HasReturned() // or it is only cut off
+	if hasStoppedWithBroker && ss.Journal.Format() >= codec.InterruptionsFormat {
+		return ss.releaseUncounted(live, m, codec.ChangeExcused, brokerStoppedText)
 	}
 	if ss.granted(m).Checkpoint != 0 { // progress clears its losses, so only the wait can slow such a job down
 		ss.noteInterruption(live.ID, m)
@@ -170,5 +171,5 @@ func (ss *sessions) interruptExpired(x codec.ReleaseEntry, nowMs int64) (isRelea
 	case !live.IsLeaving():
 		return ss.interruptCrashed(live, m)
 	}
-	return !ss.noteInterruption(live.ID, m) && ss.releaseUncounted(live, m, shutDownText)
+	return !ss.noteInterruption(live.ID, m) && ss.releaseUncounted(live, m, codec.ChangeTaken, shutDownText)
 }

@@ -44,19 +44,19 @@ func (ss *sessions) inheritedInWave(live *heartbeat.Live, diedMs int64) (inherit
 // end with the session.
 func (ss *sessions) releaseInherited(live *heartbeat.Live, diedMs int64) {
 	for _, m := range ss.inheritedInWave(live, diedMs) {
-		ss.releaseUncounted(live, m, diedInWaveText)
+		ss.releaseUncounted(live, m, codec.ChangeTaken, diedInWaveText)
 	}
 }
 
 // releaseUncounted ends an attempt as lost, for the given reason, but counts no loss. It returns false if the log has
 // no room for that.
-func (ss *sessions) releaseUncounted(live *heartbeat.Live, m codec.Attempted, why string) bool {
+func (ss *sessions) releaseUncounted(live *heartbeat.Live, m codec.Attempted, kind codec.ChangeKind, why string) bool {
 	return ss.TryWrite(spareRecord, func(*journal.Tx) {
 		ss.dead.NoteAttemptEnd(deadletter.Attempt{
 			End: codec.AttemptLost, Session: live.ID, Message: m, Error: why, Print: errorprint.Of(why),
 		})
 		ss.leases.flushChange(ss.leases.beginChange(m.Sub, live.ID, codec.ChangeEntry{
-			Queue: m.Queue, Kind: codec.ChangeTaken, Offset: m.Offset, Token: m.Token, AtMs: ss.readyMs(m, ss.Lease.Now()),
+			Queue: m.Queue, Kind: kind, Offset: m.Offset, Token: m.Token, AtMs: ss.readyMs(m, ss.Lease.Now()),
 		}))
 	})
 }
