@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -55,7 +56,9 @@ func newFleet(t *testing.T, rules protocol.GroupRules, jobs ...string) *fleet {
 	f := &fleet{rig: newRig(t, nil)}
 	rules.MaxSessionLosses = cmp.Or(rules.MaxSessionLosses, 3)
 	f.greeted().createGroup("g", rules)
-	f.greeted().sendBodies("jobs", jobs...)
+	if len(jobs) > 0 {
+		f.greeted().sendBodies("jobs", jobs...)
+	}
 	return f
 }
 
@@ -131,6 +134,22 @@ func TestAJobThatStopsItsWorkersWaitsAndBecomesDeadAlone(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestTheWaitOfAnInterruptedJobEndsBeforeItsStartDeadline(t *testing.T) {
+	f := newFleet(t, protocol.GroupRules{})
+	f.greeted().send("jobs", codec.Message{Properties: []codec.Property{{Name: codec.PropertyStartWithin, Value: "30000"}}})
+	for attempt := range 5 {
+		m, p, _ := f.awaitJob()
+		if len(p.Rows) != 1 {
+			t.Fatalf("attempt %d has not started, and these jobs are dead: %+v", attempt, f.dead())
+		}
+		m.leave()
+		shutdowns["it releases them"](m, p)
+	}
+	if f.elapsed < 20*time.Second {
+		t.Errorf("the job has waited only %v", f.elapsed)
 	}
 }
 

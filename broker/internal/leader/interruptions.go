@@ -21,8 +21,9 @@ const (
 
 // interruptions counts the latest attempts of a job that have ended with their workers. It is not in the log.
 type interruptions struct {
-	count   int
-	readyMs int64 // the lease clock at which the latest wait ends
+	count      int
+	readyMs    int64 // the lease clock at which the latest wait ends
+	deadlineMs int64 // the lease clock of the job's start deadline, or 0
 	// checkpoint is the checksum of the latest checkpoint, and earlierCheckpoint is its value at the latest interruption.
 	checkpoint, earlierCheckpoint uint32
 }
@@ -33,10 +34,15 @@ func (past interruptions) hasProgressed() bool { return past.checkpoint != past.
 // add returns the state after an attempt that ran for ranMs was interrupted at nowMs, and whether that counts as a loss
 // even if the worker has shut down.
 func (past interruptions) add(ranMs, nowMs int64) (next interruptions, isLoss bool) {
-	next = interruptions{count: past.count + 1, checkpoint: past.checkpoint, earlierCheckpoint: past.checkpoint}
+	next = past
+	next.count, next.earlierCheckpoint = past.count+1, past.checkpoint
 	if ranMs >= longAttemptMs || nowMs-past.readyMs >= calmMs {
 		next.count = 1
 	}
-	next.readyMs = nowMs + min(int64(max(next.count-immediateInterruptions, 0))*interruptionWaitMs, maxInterruptionWaitMs)
+	waitMs := min(int64(next.count-immediateInterruptions)*interruptionWaitMs, maxInterruptionWaitMs)
+	if past.deadlineMs != 0 { // the wait must not make the job dead
+		waitMs = min(waitMs, (past.deadlineMs-nowMs)/2)
+	}
+	next.readyMs = nowMs + max(waitMs, 0)
 	return next, next.count > uncountedInterruptions && !past.hasProgressed()
 }

@@ -8,6 +8,7 @@ func TestInterruptionsWaitLongerAndFinallyCountAsLosses(t *testing.T) {
 		before        int
 		ranMs, idleMs int64
 		hasProgressed bool
+		deadlineMs    int64
 		count         int
 		waitMs        int64
 		isLoss        bool
@@ -22,9 +23,12 @@ func TestInterruptionsWaitLongerAndFinallyCountAsLosses(t *testing.T) {
 		"of an almost long attempt":    {before: 12, ranMs: 3*minute - 1, count: 13, waitMs: 90 * second, isLoss: true},
 		"of a long attempt":            {before: 12, ranMs: 3 * minute, count: 1},
 		"after a long wait for a slot": {before: 12, idleMs: 59 * minute, count: 13, waitMs: 90 * second, isLoss: true},
+		"before a near deadline":       {before: 2, deadlineMs: nowMs + 20*second, count: 3, waitMs: 10 * second},
+		"before a far deadline":        {before: 2, deadlineMs: nowMs + 2*minute, count: 3, waitMs: 30 * second},
+		"after the deadline":           {before: 2, deadlineMs: nowMs - second, count: 3},
 		"after a calm hour":            {before: 12, idleMs: 60 * minute, count: 1},
 	} {
-		past := interruptions{count: c.before, readyMs: nowMs - c.ranMs - c.idleMs}
+		past := interruptions{count: c.before, readyMs: nowMs - c.ranMs - c.idleMs, deadlineMs: c.deadlineMs}
 		if c.hasProgressed {
 			past.checkpoint = 7
 		}

@@ -37,8 +37,13 @@ func (en *encoder) checkDeliverable(w *Pop, row *popRow, record []byte) error {
 	case codec.IsUncommitted(record, payload):
 		return errUncommitted
 	case !w.pull.on && codec.StartWithin(payload) != 0:
-		if aheadMs := en.Delay.AheadMs(); state.DeadlineOf(record, row.flags, aheadMs).MissedAt(en.DelayNowMs(), aheadMs) {
+		nowMs, aheadMs := en.DelayNowMs(), en.Delay.AheadMs()
+		deadline := state.DeadlineOf(record, row.flags, aheadMs)
+		if deadline.MissedAt(nowMs, aheadMs) {
 			return errLate
+		}
+		if row.attempts > immediateInterruptions { // a wait can follow this attempt, and the record is not at hand then
+			en.sessions.noteDeadline(interruptedJob{w.subID, place{row.queue, row.offset}}, deadline.WithinMs-(nowMs-deadline.FromMs))
 		}
 	}
 	return nil

@@ -59,6 +59,16 @@ func (ss *sessions) noteCheckpoint(m codec.Attempted, data []byte) {
 	}
 }
 
+// noteDeadline remembers how long a job that has been interrupted has left until its start deadline. It takes the lock.
+func (ss *sessions) noteDeadline(job interruptedJob, leftMs int64) {
+	ss.Lock()
+	defer ss.Unlock()
+	if past, ok := ss.interrupted.Peek(job); ok {
+		past.deadlineMs = ss.Lease.Now() + leftMs
+		ss.interrupted.Add(job, past)
+	}
+}
+
 // noteInterruption counts an interruption of a leased job, and clears the job's losses if it has made progress. It
 // reports whether the interruption counts as a loss even if the worker has shut down.
 func (ss *sessions) noteInterruption(session uint64, m codec.Attempted) (isLoss bool) {
