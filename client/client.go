@@ -237,6 +237,7 @@ func (c *Client) leave(ctx context.Context, sessions []*Session) {
 		case s.ownedByConsumer:
 			s.isCrashing.Store(isCrash) // a job may have caused the panic, even if a deferred cancel has begun a shutdown
 			s.announceLeaving(over)
+			c.link.awaitWrite(ctx)
 			s.end(ErrClosed)
 		default:
 			s.end(ErrClosed)

@@ -325,14 +325,7 @@ func pushed[M any, B interface {
 // write is the writer goroutine. It sends queued calls until the connection ends.
 func (c *conn) write() {
 	for {
-		c.writing.Lock()
-		c.gather()
-		some := len(c.frames) > 0
-		if some {
-			c.loan.recall()
-			c.writeFrames()
-		}
-		c.writing.Unlock()
+		some := c.writeQueued()
 		if c.unwritable.Load() {
 			return
 		}
@@ -344,6 +337,22 @@ func (c *conn) write() {
 			}
 		}
 	}
+}
+
+// writeQueued sends the next queued calls, and reports whether there were any. Any goroutine may call it.
+func (c *conn) writeQueued() bool {
+	c.writing.Lock()
+	defer c.writing.Unlock()
+	if c.unwritable.Load() {
+		return false
+	}
+	c.gather()
+	if len(c.frames) == 0 {
+		return false
+	}
+	c.loan.recall()
+	c.writeFrames()
+	return true
 }
 
 // writeFrames sends and releases c.frames, and reports whether the connection can still be written to.

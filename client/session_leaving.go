@@ -1,6 +1,9 @@
 package client
 
-import "runtime"
+import (
+	"context"
+	"runtime"
+)
 
 // A consumer that shuts down may never unregister: its process can exit, or be killed, while handlers are running. Its
 // heartbeats therefore say that the session is leaving, and the broker counts no loss against those jobs.
@@ -10,6 +13,26 @@ import "runtime"
 func (s *Session) announceLeaving(over func()) {
 	s.isLeaving.Store(true)
 	s.sendExtraHeartbeat(false, over)
+}
+
+// awaitWrite waits until the queued heartbeats are in the socket. A program may exit as soon as it sees its handler
+// cancelled, so the announcement must leave the process first.
+func (l *link) awaitWrite(ctx context.Context) {
+	l.mu.Lock()
+	c := l.conn
+	l.mu.Unlock()
+	if c == nil {
+		return
+	}
+	written := make(chan struct{})
+	go func() {
+		defer close(written)
+		c.writeQueued()
+	}()
+	select {
+	case <-written:
+	case <-ctx.Done():
+	}
 }
 
 // awaitLeave waits until a running Close has told the broker that the sessions are leaving, or has given up. A consumer
