@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/client/step"
 	"github.com/leasemq/leasemq/client/task"
 )
 
@@ -50,4 +51,17 @@ func TestAResultWithOnlyMarshalJSONIsStoredButNeverMisread(t *testing.T) {
 	waitAs[stamped](t, stamped{7}, "{7} <nil>")
 	waitAs[invoice](t, map[string]int{"TotalCents": 350}, "{350} <nil>")
 	waitAs[hidden](t, "token", "token <nil>")
+}
+
+func TestAParentDoesNotMisreadAResultWithOnlyMarshalJSON(t *testing.T) {
+	onBroker(t, func(w *world) {
+		bill := task.NewWithResult[args, invoice]("bill")
+		task.HandleWithResult(w.mux, bill, func(context.Context, args) (invoice, error) { return invoice{350}, nil })
+		job := w.start(func(ctx context.Context) (string, error) {
+			return "", errorOf(step.Call(ctx, "bill", bill, args{}))
+		})
+		time.Sleep(time.Second / 2) // on the fake clock, and shorter than the postponement
+		w.wantState(job.ID, "retrying")
+		w.wantLogged("result.total would decode changed")
+	})
 }
