@@ -184,6 +184,7 @@ func TestLookupsThatScanDelayNoOtherRequest(t *testing.T) {
 		}
 	}
 	c.ok(protocol.OpListBacklog, 0, &protocol.ListBacklogRequest{}, nil)
+	r.until("a lookup asks for a scan", func() bool { return r.e.node.ScanWorkers.Pending() > 1 })
 	if n := r.e.node.ScanWorkers.Pending() - 1; n != 1 {
 		t.Errorf("the lookups wait for %d scans, want one for all", n)
 	}

@@ -142,8 +142,13 @@ func TestCommandInTheErrorOfASendFreesAFullDisk(t *testing.T) {
 			jobs := strings.NewReader(strings.Repeat(strings.Repeat("x", 10_000)+"\n", 50))
 			return leasemq(t, jobs, "send", "--topic", "orders", "--compress", "none", "--addr", b.Addr)
 		}
-		refused := send()
-		for ; refused.code == exitOK; refused = send() {
+		var refused result
+		for inARow := 0; inARow < 2; { // the first refusal starts the review that finds the cause
+			if refused = send(); refused.code == exitOK {
+				inARow = 0
+			} else {
+				inARow++
+			}
 			run("", "pop --topic orders --group billing --until-empty")
 		}
 		const command = "group unsubscribe forgotten --topic mails,orders --yes"
