@@ -87,6 +87,8 @@ func (c *conn) run() error {
 	c.fail(err)
 	c.watchdog.Stop()
 	writer.Wait()
+	c.writing.Lock() // other goroutines may write too, but none blocks on the closed socket
+	defer c.writing.Unlock()
 	var timeout net.Error
 	if c.writeErr != nil && errors.As(c.err, &timeout) && timeout.Timeout() {
 		return c.writeErr // no GOODBYE arrived
