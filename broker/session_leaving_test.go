@@ -206,16 +206,20 @@ func TestAWorkerThatStopsTogetherWithTheBrokerCountsNoLoss(t *testing.T) {
 	for name, c := range map[string]struct {
 		leaseMs          uint32
 		crashes, returns bool
+		isCluster        bool
 		losses           uint8
 	}{
-		"the session ends first":      {},
-		"the lease expires first":     {leaseMs: shortLeaseMs},
-		"the broker crashes":          {crashes: true, losses: 1},
-		"the worker returns and dies": {returns: true, losses: 1},
+		"the session ends first":                   {},
+		"the lease expires first":                  {leaseMs: shortLeaseMs},
+		"the broker crashes":                       {crashes: true, losses: 1},
+		"the worker returns and dies":              {returns: true, losses: 1},
+		"the leader of a cluster stops":            {isCluster: true, crashes: true},
+		"the worker finds the new leader and dies": {isCluster: true, crashes: true, returns: true, losses: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFleet(t, protocol.GroupRules{InvisibleMs: c.leaseMs}, "job")
 			m, _, _ := f.awaitJob()
+			f.o.Cluster = c.isCluster
 			if c.crashes {
 				f.restart()
 			} else if err := f.e.Close(); err != nil {

@@ -40,7 +40,7 @@ func (past interruptions) add(ranMs, nowMs int64) (next interruptions, isLoss bo
 		next.count = 1
 	}
 	waitMs := min(int64(next.count-immediateInterruptions)*interruptionWaitMs, maxInterruptionWaitMs)
-	if past.deadlineMs != 0 { // the wait must not make the job dead
+	if past.deadlineMs > nowMs-ranMs { // the wait must not make the job dead; a retried dead letter has no deadline
 		waitMs = min(waitMs, (past.deadlineMs-nowMs)/2)
 	}
 	next.readyMs = nowMs + max(waitMs, 0)

@@ -25,7 +25,8 @@ func TestInterruptionsWaitLongerAndFinallyCountAsLosses(t *testing.T) {
 		"after a long wait for a slot": {before: 12, idleMs: 59 * minute, count: 13, waitMs: 90 * second, isLoss: true},
 		"before a near deadline":       {before: 2, deadlineMs: nowMs + 20*second, count: 3, waitMs: 10 * second},
 		"before a far deadline":        {before: 2, deadlineMs: nowMs + 2*minute, count: 3, waitMs: 30 * second},
-		"after the deadline":           {before: 2, deadlineMs: nowMs - second, count: 3},
+		"after the deadline":           {before: 2, ranMs: 2 * second, deadlineMs: nowMs - second, count: 3},
+		"of a retried late job":        {before: 2, ranMs: second, deadlineMs: nowMs - minute, count: 3, waitMs: 30 * second},
 		"after a calm hour":            {before: 12, idleMs: 60 * minute, count: 1},
 	} {
 		past := interruptions{count: c.before, readyMs: nowMs - c.ranMs - c.idleMs, deadlineMs: c.deadlineMs}

@@ -23,7 +23,7 @@ const maxInterruptedJobs = 1 << 16
 // The errors of attempts that a shutdown has ended, and the reason of the wait that can follow.
 const (
 	shutDownText      = "its worker has shut down, so this loss is not counted"
-	brokerStoppedText = "its worker has not returned since the broker shut down, so this loss is not counted"
+	brokerStoppedText = "its worker has not returned since the broker stopped, so this loss is not counted"
 	interruptedText   = "its workers keep shutting down while they run this job"
 )
 
@@ -157,7 +157,9 @@ func (ss *sessions) interruptHeld(s *heartbeat.Session, live *heartbeat.Live, ca
 // interruptCrashed handles a job whose worker is gone without having announced a shutdown. It reports whether it has
 // released the job. Otherwise the caller counts a loss.
 func (ss *sessions) interruptCrashed(live *heartbeat.Live, m codec.Attempted) (isReleased bool) {
-	hasStoppedWithBroker := ss.Log.Recovery().CleanStop && !live.HasReturned() // or it is only cut off
+	// A job that crashes its machine can crash a single broker each time, so only a clean stop excuses it. A cluster's
+	// log has no record of a stop, but its lead moves away from such a machine.
+	hasStoppedWithBroker := (ss.Log.Recovery().CleanStop || ss.Options.Cluster) && !live.HasReturned() // or it is cut off
 	if hasStoppedWithBroker && ss.Journal.Format() >= codec.InterruptionsFormat {
 		return ss.releaseUncounted(live, m, codec.ChangeExcused, brokerStoppedText)
 	}
