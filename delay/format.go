@@ -28,7 +28,10 @@ import (
 //	48  u64      first block of the topic list, numbered like the entry blocks
 //	56  u64      number of blocks in the topic list
 //	64  u32      CRC-32C of the preceding 64 bytes
-//	68           zeros
+//	68  u64      lowest number of an entry
+//	76  u64      highest number of an entry
+//	84  u32      CRC-32C of the preceding 84 bytes; if it does not match, the two numbers are unknown
+//	88           zeros
 //
 // Version 1 has no topic list. Its header ends at byte 48 with the CRC-32C of the preceding 48 bytes.
 //
@@ -87,6 +90,16 @@ type fileHeader struct {
 	first, last int64
 
 	topicsAt, topicBlocks uint64 // first block and length of the topic list; zero if there is none
+	minNumber, maxNumber  uint64 // zero if they are unknown
+}
+
+// overlaps reports whether the run may have entries in [from, to). The due times of all runs can overlap, but their
+// numbers rarely do, so a search for one entry usually needs one run.
+func (h *fileHeader) overlaps(from, to Entry) bool {
+	if from.Due == to.Due && h.maxNumber != 0 && (h.maxNumber < from.Number || h.minNumber >= to.Number) {
+		return false
+	}
+	return h.last >= from.Due && h.first <= to.Due
 }
 
 func (h *fileHeader) put(b []byte) {
@@ -101,6 +114,9 @@ func (h *fileHeader) put(b []byte) {
 	binary.LittleEndian.PutUint64(b[48:], h.topicsAt)
 	binary.LittleEndian.PutUint64(b[56:], h.topicBlocks)
 	binary.LittleEndian.PutUint32(b[64:], codec.Checksum(0, b[:64]))
+	binary.LittleEndian.PutUint64(b[68:], h.minNumber)
+	binary.LittleEndian.PutUint64(b[76:], h.maxNumber)
+	binary.LittleEndian.PutUint32(b[84:], codec.Checksum(0, b[:84]))
 }
 
 func parseFileHeader(b []byte) (h fileHeader, err error) {
@@ -123,6 +139,9 @@ func parseFileHeader(b []byte) (h fileHeader, err error) {
 	}
 	if v > 1 {
 		h.topicsAt, h.topicBlocks = binary.LittleEndian.Uint64(b[48:]), binary.LittleEndian.Uint64(b[56:])
+	}
+	if binary.LittleEndian.Uint32(b[84:]) == codec.Checksum(0, b[:84]) {
+		h.minNumber, h.maxNumber = binary.LittleEndian.Uint64(b[68:]), binary.LittleEndian.Uint64(b[76:])
 	}
 	if h.kind >= Kinds || h.entries == 0 || h.entries > 1<<38 || h.topicsAt > 1<<40 || h.topicBlocks > 1<<40 ||
 		h.topicBlocks > 0 && h.topicsAt < h.blocks() {

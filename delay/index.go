@@ -123,10 +123,10 @@ type Index struct {
 
 // kindQueue is the priority queue for the entries of one Kind. Index.mu guards all fields except the atomic ones.
 type kindQueue struct {
-	heap  heap
-	runs  []*run
-	taken []takenEntry
-	nowMs int64 // the time passed to the latest Take
+	memory memoryQueue
+	runs   []*run
+	taken  []takenEntry
+	nowMs  int64 // the time passed to the latest Take
 	// nextDue is the earliest due time in the heap and the runs, as of the last updateNextDue. queuedDue is the
 	// earliest due time in Index.queued.
 	nextDue, queuedDue atomic.Int64
@@ -205,7 +205,7 @@ func (x *Index) clearMemory() {
 		for _, r := range x.kinds[kind].runs {
 			x.closeRun(r)
 		}
-		x.kinds[kind].heap, x.kinds[kind].runs, x.kinds[kind].taken = nil, nil, nil
+		x.kinds[kind].memory, x.kinds[kind].runs, x.kinds[kind].taken = memoryQueue{}, nil, nil
 		x.kinds[kind].nextDue.Store(never)
 		x.kinds[kind].queuedDue.Store(never)
 		x.queued[kind] = nil
@@ -353,7 +353,7 @@ func (x *Index) absorb(kind Kind) {
 	}
 	x.inboxMu.Unlock()
 	for i := range queued {
-		l.heap.push(queued[i])
+		l.memory.heap.push(queued[i])
 	}
 	if len(queued) > 0 {
 		x.dirty = true
@@ -370,8 +370,8 @@ const maxSpareQueued = 4 * wakeAtQueued
 // heap. The caller must hold mu.
 func (x *Index) earliest(kind Kind) (e Entry, from *run, ok bool) {
 	l := &x.kinds[kind]
-	if len(l.heap) > 0 {
-		e, ok = l.heap[0], true
+	if l.memory.len() > 0 {
+		e, ok = l.memory.first(), true
 	}
 	for _, r := range l.runs {
 		if y, there := x.peek(r); there && (!ok || byDue(y, e) < 0) {
@@ -409,7 +409,7 @@ func (x *Index) Take(kind Kind, nowMs int64, limit int, dst []Entry) []Entry {
 		}
 		t := takenEntry{Entry: e}
 		if from == nil {
-			l.heap.pop()
+			l.memory.pop()
 		} else {
 			from.next++
 			from.taken++
@@ -447,7 +447,7 @@ func (x *Index) GiveBack(kind Kind) {
 		if t := &l.taken[i]; t.run != nil {
 			t.run.next, t.run.taken = t.run.done, 0
 		} else {
-			l.heap.push(t.Entry)
+			l.memory.heap.push(t.Entry)
 		}
 	}
 	l.taken = l.taken[:0]

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sort"
+	"sync"
 
 	"github.com/leasemq/leasemq/mmaplog"
 )
@@ -35,6 +36,16 @@ type run struct {
 
 	window   []Entry // cache of the file's entries, beginning at the index windowAt
 	windowAt uint64
+
+	// blockStarts has the first entry of each block that a search has read, and zeros for the others.
+	blockStartsMu sync.Mutex
+	blockStarts   []sortKey
+}
+
+// sortKey is the part of an Entry that byDue compares.
+type sortKey struct {
+	due    int64
+	number uint64
 }
 
 // windowBlocks is the number of blocks that are read from a file at once.
@@ -73,8 +84,8 @@ func (x *Index) peek(r *run) (e Entry, ok bool) {
 func (r *run) read(dst []Entry, at uint64, blocks int, raw *[]byte) ([]Entry, error) {
 	first := at / blockEntries
 	last := min(first+uint64(blocks), r.blocks())
-	buffer := slices.Grow((*raw)[:0], windowBlocks*blockBytes)[:(last-first)*blockBytes]
-	*raw = buffer
+	buffer := slices.Grow((*raw)[:0], blocks*blockBytes)[:(last-first)*blockBytes]
+	*raw, dst = buffer, slices.Grow(dst, int(last-first)*blockEntries)
 	n, err := r.file.ReadAt(buffer, blockBytes*int64(1+first))
 	if n < blockBytes && blocks > 1 { // a later block may have made the whole read fail
 		return r.read(dst, at, 1, raw)
@@ -102,15 +113,27 @@ func (r *run) read(dst []Entry, at uint64, blocks int, raw *[]byte) ([]Entry, er
 // as not less than from, which can only lower the result, so no entry is missed.
 func (r *run) search(from Entry) (at uint64) {
 	if r.mem != nil {
-		return uint64(sort.Search(len(r.mem), func(i int) bool { return byDue(r.mem[i], from) >= 0 }))
+		return uint64(searchEntries(r.mem, from))
 	}
 	if from.Due < r.first {
 		return 0
 	}
+	r.blockStartsMu.Lock()
+	defer r.blockStartsMu.Unlock()
+	if r.blockStarts == nil {
+		r.blockStarts = make([]sortKey, r.blocks())
+	}
 	var raw []byte
-	found := sort.Search(int(r.blocks()), func(i int) bool {
-		entries, err := r.read(nil, uint64(i)*blockEntries, 1, &raw)
-		return err != nil || byDue(entries[0], from) >= 0
+	found := sort.Search(len(r.blockStarts), func(i int) bool {
+		start := &r.blockStarts[i]
+		if start.number == 0 {
+			entries, err := r.read(nil, uint64(i)*blockEntries, 1, &raw)
+			if err != nil {
+				return true
+			}
+			*start = sortKey{entries[0].Due, entries[0].Number}
+		}
+		return byDue(Entry{Due: start.due, Number: start.number}, from) >= 0
 	})
 	return uint64(max(found-1, 0)) * blockEntries
 }
@@ -161,9 +184,10 @@ func newRunWriter(f mmaplog.File, kind Kind, id, maxEntries uint64) *runWriter {
 
 func (w *runWriter) add(x *Entry) error {
 	if w.header.entries == 0 {
-		w.header.first = x.Due
+		w.header.first, w.header.minNumber = x.Due, x.Number
 	}
 	w.header.last = x.Due
+	w.header.minNumber, w.header.maxNumber = min(w.header.minNumber, x.Number), max(w.header.maxNumber, x.Number)
 	w.header.entries++
 	if w.block = append(w.block, *x); len(w.block) == blockEntries {
 		return w.endBlock()

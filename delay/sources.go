@@ -31,6 +31,9 @@ func (s *source) peek(skip skipFunc) *Entry {
 			s.entries = s.entries[1:]
 		}
 		blocks := windowBlocks
+		if s.window == nil { // a search for one entry needs no more
+			blocks = 1
+		}
 		if s.run != nil && s.topic != nil && s.at < s.run.entries {
 			block, n, ok := s.topic.seek(s.run, s.at/blockEntries, windowBlocks)
 			if !ok {
@@ -83,8 +86,8 @@ func (x *Index) EachOfTopic(kind Kind, topic uint32, fromMs int64, after uint64,
 	return x.between(kind, &topic, Entry{Due: fromMs, Number: after + 1}, Entry{Due: math.MaxInt64}, do)
 }
 
-// Find returns the entry with the given due time and number, if Each would visit it. It reads only a few blocks,
-// however many entries have that due time. If the entry is not found, missing is as for Each.
+// Find returns the entry with the given due time and number, if Each would visit it. It usually reads one block,
+// however many entries there are. If the entry is not found, missing is as for Each.
 func (x *Index) Find(kind Kind, dueMs int64, number uint64) (e Entry, ok bool, missing error) {
 	missing = x.between(kind, nil, Entry{Due: dueMs, Number: number}, Entry{Due: dueMs, Number: number + 1}, func(found Entry) bool {
 		e, ok = found, true
@@ -190,9 +193,11 @@ func (x *Index) sourcesLocked(kind Kind, topic *uint32, from, to Entry) []source
 	within := func(e *Entry) bool {
 		return byDue(*e, from) >= 0 && byDue(*e, to) < 0 && (topic == nil || e.Topic == *topic)
 	}
-	for i := range l.heap {
-		if within(&l.heap[i]) {
-			memory = append(memory, l.heap[i])
+	for _, part := range l.memory.candidates(from, to) {
+		for i := range part {
+			if within(&part[i]) {
+				memory = append(memory, part[i])
+			}
 		}
 	}
 	for i := range l.taken {
@@ -203,7 +208,7 @@ func (x *Index) sourcesLocked(kind Kind, topic *uint32, from, to Entry) []source
 	sources := []source{{entries: memory}}
 	for _, r := range l.runs {
 		switch {
-		case r.last < from.Due || r.first > to.Due:
+		case !r.overlaps(from, to):
 		case r.mem != nil:
 			r.readers++
 			sources = append(sources, source{entries: r.mem[max(r.search(from), r.done):], pinned: r})

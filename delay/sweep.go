@@ -25,7 +25,7 @@ func (x *Index) sweepDue() (dead uint64, due bool) {
 	var untaken uint64
 	for kind := range Kind(Kinds) {
 		x.absorb(kind)
-		untaken += uint64(len(x.kinds[kind].heap))
+		untaken += uint64(x.kinds[kind].memory.len())
 		for _, r := range x.kinds[kind].runs {
 			untaken += r.entries - min(r.next, r.entries)
 		}
@@ -55,10 +55,10 @@ func (x *Index) sweepHeap(kind Kind) (removed int) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	l := &x.kinds[kind]
-	live := x.keepPending(l.heap)
-	if removed = len(l.heap) - len(live); removed > 0 {
-		sortByDue(live)
-		l.heap, x.dirty = live, true
+	all := l.memory.sort()
+	live := x.keepPending(all)
+	if removed = len(all) - len(live); removed > 0 {
+		l.memory.sorted, x.dirty = live, true
 		x.updateNextDue(kind)
 		x.releaseMemory(removed)
 	}

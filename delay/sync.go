@@ -105,7 +105,7 @@ func (x *Index) captureForSync() (anchor Anchor, runs []manifestFile, changed bo
 	x.dirty = false
 	for kind := range x.kinds {
 		l := &x.kinds[kind]
-		x.tailEntries[kind] = append(x.tailEntries[kind][:0], l.heap...)
+		x.tailEntries[kind] = append(append(x.tailEntries[kind][:0], l.memory.sorted...), l.memory.heap...)
 		for i := range l.taken {
 			if l.taken[i].run == nil {
 				x.tailEntries[kind] = append(x.tailEntries[kind], l.taken[i].Entry)

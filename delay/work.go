@@ -29,7 +29,7 @@ func (x *Index) WorkDue() bool {
 	for kind := range Kind(Kinds) {
 		x.absorb(kind)
 		l := &x.kinds[kind]
-		if len(l.heap) > x.o.MemoryEntries || len(l.runs) > x.o.MaxRuns {
+		if l.memory.len() > x.o.MemoryEntries || len(l.runs) > x.o.MaxRuns {
 			return true
 		}
 		for _, r := range l.runs {
@@ -107,24 +107,19 @@ func (x *Index) spill(kind Kind) {
 	defer x.mu.Unlock()
 	x.absorb(kind)
 	l := &x.kinds[kind]
-	if len(l.heap) <= x.o.MemoryEntries {
+	if l.memory.len() <= x.o.MemoryEntries {
 		return
 	}
-	sortByDue(l.heap)
-	near, _ := slices.BinarySearchFunc(l.heap, l.nowMs+nearMs, func(e Entry, ms int64) int {
-		if e.Due < ms {
-			return -1
-		}
-		return 1
-	})
-	if near > len(l.heap)/2 {
+	whole := l.memory.sort()
+	near := searchEntries(whole, Entry{Due: l.nowMs + nearMs})
+	if near > len(whole)/2 {
 		near = 0
 	}
-	whole, far := l.heap, l.heap[near:]
+	far := whole[near:]
 	if l.spareHeap == nil { // the heap is likely to reach the same size again
 		l.spareHeap = make(heap, 0, cap(whole))
 	}
-	l.heap, l.spareHeap = append(l.spareHeap[:0], l.heap[:near]...), nil
+	l.memory, l.spareHeap = memoryQueue{heap: append(l.spareHeap[:0], whole[:near]...)}, nil
 	h := fileHeader{kind: kind, id: x.nextID, entries: uint64(len(far)), first: far[0].Due, last: far[len(far)-1].Due}
 	x.nextID++
 	l.runs = append(l.runs, &run{fileHeader: h, mem: far, backing: whole[:0]})
