@@ -105,6 +105,9 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 		}
 		defer stop()
 	}
+	if err := refuseRootIn(f.data); err != nil {
+		return err
+	}
 	if backup.Unfinished(f.data) {
 		return fmt.Errorf("a restore to %s has not finished: run it again, or empty the directory", f.data)
 	}

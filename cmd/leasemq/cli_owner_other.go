@@ -7,3 +7,5 @@ func hiddenFrom(string, string) (owner, group string, hidden bool) { return "", 
 func shareWithGroup(string, string) error { return nil }
 
 func isForeignVolume(string) bool { return false }
+
+func refuseRootIn(string) error { return nil }

@@ -3,8 +3,10 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"os/user"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"syscall"
@@ -42,6 +44,25 @@ func hiddenFrom(dataDir, file string) (owner, group string, hidden bool) {
 		readable = 0o040
 	}
 	return owner, group, info.Mode().Perm()&readable == 0
+}
+
+// refuseRootIn returns an error if root is about to write in the data directory of another user, whose broker could not
+// open the files that root creates. A lock file that belongs to root shows that root is the directory's usual user.
+func refuseRootIn(dataDir string) error {
+	info, err := os.Stat(filepath.Join(dataDir, "LOCK"))
+	if err != nil {
+		info, err = os.Stat(dataDir)
+	}
+	if err != nil || os.Geteuid() != 0 || info.Sys().(*syscall.Stat_t).Uid == 0 {
+		return nil
+	}
+	owner := strconv.Itoa(int(info.Sys().(*syscall.Stat_t).Uid))
+	sudoUser := "'#" + owner + "'"
+	if u, err := user.LookupId(owner); err == nil {
+		owner, sudoUser = u.Username, u.Username
+	}
+	return usageError{fmt.Errorf("--data %s belongs to the user %s, who could not open the files that root creates. "+
+		"Put sudo -u %s before this command, or give the directory to root with chown -R", dataDir, owner, sudoUser)}
 }
 
 // isForeignVolume reports whether dir is a mount point that the user of this process does not own.

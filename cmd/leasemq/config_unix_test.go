@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 )
 
 // TestConfigCheckLooksBehindTheSettings: what would keep a broker from starting is found before, also by root for the user
@@ -51,4 +53,27 @@ func TestConfigCheckLooksBehindTheSettings(t *testing.T) {
 	if info, err := os.Stat(dir + "/client.key"); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("the client's key is readable, too: %v, %v", info, err)
 	}
+}
+
+func TestRootLeavesNoFilesInTheDataDirectoryOfAnotherUser(t *testing.T) {
+	t.Parallel()
+	if os.Geteuid() != 0 {
+		t.Skip("only root can give a directory to another user")
+	}
+	const user = 54321
+	data := testdir.New(t)
+	if err := os.Chown(data, user, user); err != nil {
+		t.Fatal(err)
+	}
+	fails(t, exitUsage, "sudo -u '#54321'", "broker", "--data", data, "--listen", "127.0.0.1:0")
+	fails(t, exitUsage, "sudo -u '#54321'", "standby", "--data", data, "--addr", "127.0.0.1:1")
+	if files, err := os.ReadDir(data); err != nil || len(files) > 0 {
+		t.Errorf("the directory has %v, %v", files, err)
+	}
+
+	// A container that has always run as root keeps working on a volume of the host's user.
+	if err := os.WriteFile(data+"/LOCK", nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	startBroker(t, data, "")
 }
