@@ -22,8 +22,8 @@
 # SIGHUP
 #tls-key: /etc/leasemq/broker.key
 
-# file with the CA certificates that verify client certificates on --tls-listen; see also --api-client-cert. Possible:
-# a file. Default: clients need none. SIGHUP
+# file with the CA certificates that verify client certificates on --tls-listen and with --api-tls. Possible: a file.
+# Default: clients need none. SIGHUP
 #tls-client-ca: /etc/leasemq/ca.crt
 
 # whether clients of --tls-listen must present a certificate when --tls-client-ca is set. Possible: required,
@@ -163,7 +163,7 @@ limit:
 #api-tls: false
 
 # whether callers of --api need a certificate from --tls-client-ca, in addition to their password. Possible: required,
-# none. Default: none, with a warning if that CA is set
+# none. Default: required if that CA and --api-tls are set
 #api-client-cert: required
 
 # where profiles for go tool pprof are served; use a loopback address. Possible: HOST:PORT. Default: nowhere

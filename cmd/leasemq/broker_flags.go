@@ -122,7 +122,7 @@ func (f *brokerFlags) define(flags *pflag.FlagSet) {
 	f.apiClientCert = choice{from: []string{"required", "none"}}
 	flags.Var(&f.apiClientCert, "api-client-cert",
 		"whether callers of --api need a certificate from --tls-client-ca, in addition to their password (default: "+
-			"none, with a warning if that CA is set)")
+			"required if that CA and --api-tls are set)")
 	flags.StringVar(&f.profiles, "profile", "",
 		"`HOST:PORT` where profiles for go tool pprof are served; use a loopback address (default: nowhere)")
 	flags.Var(&f.level, "log-level", "lowest severity that is logged")

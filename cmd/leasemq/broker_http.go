@@ -237,11 +237,12 @@ func (e watchedEngine) Close() error {
 	return e.Engine.Close()
 }
 
-func (f *brokerFlags) apiNeedsClientCert() bool { return f.apiClientCert.value == "required" }
+// apiUsesClientCA reports whether callers of the API need a certificate whenever --tls-client-ca is set.
+func (f *brokerFlags) apiUsesClientCA() bool { return f.apiTLS && f.apiClientCert.value != "none" }
 
 // checkAPI calls refuse if a setting of the API is invalid, or if other machines could reach the API without TLS.
 func (f *brokerFlags) checkAPI(ctx context.Context, refuse func(setting string, why error)) {
-	if f.apiNeedsClientCert() && (!f.apiTLS || f.tls.clientCA == "") {
+	if f.apiClientCert.value == "required" && (!f.apiTLS || f.tls.clientCA == "") {
 		refuse("api-client-cert", errors.New("--api-client-cert required needs --api-tls and --tls-client-ca FILE"))
 	}
 	switch port, ok := portOf(f.api); {
@@ -303,10 +304,8 @@ func startAPI(
 	if f.apiTLS {
 		scheme, o.TLS = "https://", certificates.WebConfig()
 	}
-	if f.apiNeedsClientCert() {
+	if f.apiUsesClientCA() {
 		o.TLS = certificates.MutualWebConfig()
-	} else if f.apiTLS && f.tls.clientCA != "" && f.apiClientCert.value == "" {
-		logger.Warn("the HTTP API accepts callers without a client certificate: set --api-client-cert to required or none")
 	}
 	api := httpapi.Start(o)
 	logger.Info("HTTP API at "+scheme+listener.Addr().String(), "max_connections", o.MaxConnections)

@@ -324,7 +324,7 @@ func TestHealthWhileThousandsWait(t *testing.T) {
 	}
 }
 
-func TestAPIRequiresAClientCertificateOnlyIfToldTo(t *testing.T) {
+func TestAPIRequiresAClientCertificateUnlessToldNotTo(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir() + "/cert"
 	if r := leasemq(t, strings.NewReader(""), "cert", "dev", dir, "--user", "ada"); r.code != exitOK {
@@ -336,7 +336,7 @@ func TestAPIRequiresAClientCertificateOnlyIfToldTo(t *testing.T) {
 	}
 	without, with := trusting(t, dir+"/ca.crt"), trusting(t, dir+"/ca.crt")
 	with.Transport.(*http.Transport).TLSClientConfig.Certificates = []tls.Certificate{pair}
-	for _, setting := range []string{"--api-client-cert required", "--api-client-cert none --tls-listen 127.0.0.1:0", "--tls-listen 127.0.0.1:0"} {
+	for _, setting := range []string{"--api-client-cert required", "--api-client-cert none --tls-listen 127.0.0.1:0", ""} {
 		b := startBroker(t, testdir.New(t), "", append(strings.Fields(setting), "--api", "127.0.0.1:0", "--api-tls",
 			"--tls-cert", dir+"/broker.crt", "--tls-key", dir+"/broker.key", "--tls-client-ca", dir+"/ca.crt")...)
 		url, _ := apiOf(t, b)
@@ -344,11 +344,44 @@ func TestAPIRequiresAClientCertificateOnlyIfToldTo(t *testing.T) {
 		if code, text, err := post(with, url, "x"); code != http.StatusCreated {
 			t.Errorf("%s, with a certificate: %d %s %v", setting, code, text, err)
 		}
-		if code, _, err := post(without, url, "x"); (code == http.StatusCreated) == strings.Contains(setting, "required") {
+		if code, _, err := post(without, url, "x"); (code == http.StatusCreated) != strings.Contains(setting, "none") {
 			t.Errorf("%s, without a certificate: %d %v", setting, code, err)
 		}
-		if strings.Contains(b.LastLines(), "without a client certificate") == strings.Contains(setting, "--api-client-cert") {
-			t.Errorf("%s: the warning is wrong:\n%s", setting, b.LastLines())
+	}
+}
+
+func TestAProxyOnTheSameMachineOpensNothingWithoutUsers(t *testing.T) {
+	t.Parallel()
+	b := startBroker(t, testdir.New(t), "", "--http", "127.0.0.1:0", "--api", "127.0.0.1:0", "--http-host", "mq.example")
+	api, _ := apiOf(t, b)
+	page := metricsAt.FindStringSubmatch(b.LastLines())[1]
+	for _, x := range []struct {
+		method, url   string
+		local, remote int
+	}{
+		{"POST", api + "/v1/topics/jobs/messages?create=true", http.StatusCreated, http.StatusUnauthorized},
+		{"GET", page + "/api/groups", http.StatusOK, http.StatusUnauthorized},
+		{"GET", page + "/metrics", http.StatusOK, http.StatusForbidden},
+	} {
+		for way, change := range map[string]func(*http.Request){
+			"directly":            func(*http.Request) {},
+			"under a public name": func(r *http.Request) { r.Host = "mq.example" },
+			"forwarded":           func(r *http.Request) { r.Header.Set("X-Forwarded-For", "192.0.2.7") },
+		} {
+			r, _ := http.NewRequestWithContext(t.Context(), x.method, x.url, strings.NewReader("x"))
+			change(r)
+			answer, err := http.DefaultClient.Do(r)
+			if err != nil {
+				t.Fatal(err)
+			}
+			answer.Body.Close()
+			want := x.remote
+			if way == "directly" {
+				want = x.local
+			}
+			if answer.StatusCode != want {
+				t.Errorf("%s %s, %s: got %d, want %d", x.method, x.url, way, answer.StatusCode, want)
+			}
 		}
 	}
 }

@@ -31,7 +31,7 @@ func (f *tlsFlags) define(flags *pflag.FlagSet) {
 	flags.StringVar(&f.key, "tls-key", "",
 		"`FILE` with the certificate's private key; only the broker's user or group may have read access")
 	flags.StringVar(&f.clientCA, "tls-client-ca", "",
-		"`FILE` with the CA certificates that verify client certificates on --tls-listen; see also --api-client-cert "+
+		"`FILE` with the CA certificates that verify client certificates on --tls-listen and with --api-tls "+
 			"(default: clients need none)")
 	flags.Var(&f.clientCert, "tls-client-cert",
 		"whether clients of --tls-listen must present a certificate when --tls-client-ca is set")
@@ -45,8 +45,9 @@ func (f *brokerFlags) checkTLS() error {
 		return errors.New("--tls-cert, --tls-key and --tls-client-ca need --tls-listen HOST:PORT, for example --tls-listen 127.0.0.1:7651")
 	case t.listen == "" && f.listen == "":
 		return errors.New("--listen none needs --tls-listen HOST:PORT: there would be no port at all")
-	case t.listen == "" && t.clientCA != "" && !f.apiNeedsClientCert():
-		return errors.New("--tls-client-ca needs --tls-listen HOST:PORT or --api-client-cert required: no port would use it")
+	case t.listen == "" && t.clientCA != "" && !f.apiUsesClientCA():
+		return errors.New("--tls-client-ca needs --tls-listen HOST:PORT, or --api-tls without --api-client-cert none: " +
+			"no port would use it")
 	case t.listen != "" && (t.cert == "" || t.key == ""):
 		return errors.New(
 			"--tls-listen needs --tls-cert FILE and --tls-key FILE; 'leasemq cert dev' creates test certificates")

@@ -142,8 +142,9 @@ func TestConsoleBehindAReverseProxy(t *testing.T) {
 		t.Fatal(err)
 	}
 	proxy := httputil.NewSingleHostReverseProxy(target) // it passes Host on
+	const needsLogin = http.StatusUnauthorized
 	for host, want := range map[string]int{
-		"mq.example.com": http.StatusOK, "MQ.example.com:8443": http.StatusOK, "localhost": http.StatusOK,
+		"mq.example.com": needsLogin, "MQ.example.com:8443": needsLogin, "localhost": needsLogin,
 		"example.com": http.StatusForbidden, "mq.example.com.example.org": http.StatusForbidden,
 	} {
 		r := httptest.NewRequest(http.MethodPost, "https://"+host+"/api/pause?group=g", nil)

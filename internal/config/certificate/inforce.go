@@ -2,7 +2,6 @@ package certificate
 
 import (
 	"bytes"
-	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -33,8 +32,9 @@ func newInForce(id *identity, t *trust) *inForce {
 	web.NextProtos = []string{"http/1.1"}
 	config.ClientAuth, config.ClientCAs = t.auth, t.pool
 	mutualWeb := web.Clone()
-	// Without a client CA, no certificate is valid. A nil pool would trust the system's authorities.
-	mutualWeb.ClientAuth, mutualWeb.ClientCAs = tls.RequireAndVerifyClientCert, cmp.Or(t.pool, x509.NewCertPool())
+	if t.pool != nil {
+		mutualWeb.ClientAuth, mutualWeb.ClientCAs = tls.RequireAndVerifyClientCert, t.pool
+	}
 	return &inForce{id, t, config, web, mutualWeb}
 }
 

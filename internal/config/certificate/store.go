@@ -57,7 +57,8 @@ func (s *Store) WebConfig() *tls.Config {
 	return s.following(func(f *inForce) *tls.Config { return f.web })
 }
 
-// MutualWebConfig is like WebConfig, but requires a certificate from the client CA, even with Files.ClientOptional.
+// MutualWebConfig is like WebConfig, but while there is a client CA, it requires a certificate from that CA, even with
+// Files.ClientOptional.
 func (s *Store) MutualWebConfig() *tls.Config {
 	return s.following(func(f *inForce) *tls.Config { return f.mutualWeb })
 }

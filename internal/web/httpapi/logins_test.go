@@ -346,7 +346,7 @@ func (wildcardListener) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4zero} 
 // A web page whose name points at the loopback must not get the rights of a local caller.
 func TestLocalCallerNeedsALocalHostOnEveryAddress(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
-		w.post(jobs+"/messages", "x", "Host: site.example").want(403, "wrong_host")
+		w.post(jobs+"/messages", "x", "Host: site.example").want(401, "login_required")
 		w.wantStored(0)
 		w.send("x")
 

@@ -92,7 +92,7 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 		if err = s.newExchange(w, r).checkHealth(); err == nil {
 			return
 		}
-	case !s.allowsHost(r):
+	case !webport.AllowsHost(s.opts.Listener.Addr(), r.Host, s.opts.Hosts):
 		err = errHost
 	case !strings.HasPrefix(p, "/") || path.Clean(p) != p: // the mux would redirect, or answer with plain text
 		err = errNoRoute
@@ -117,15 +117,6 @@ func (x *exchange) checkHealth() error {
 	}
 	x.write(http.StatusOK, "text/plain; charset=utf-8", []byte("ok\n"))
 	return nil
-}
-
-// allowsHost protects against DNS rebinding. A local caller may need no login, so its Host header is also checked if
-// the server listens on all addresses, unless TLS makes the browser check the name.
-func (s *Server) allowsHost(r *http.Request) bool {
-	if s.opts.TLS == nil && !webport.IsRemote(r) {
-		return webport.IsLocalHost(r.Host, s.opts.Hosts)
-	}
-	return webport.AllowsHost(s.opts.Listener.Addr(), r.Host, s.opts.Hosts)
 }
 
 // run checks a request for a route, logs in, and calls the route's handler.

@@ -51,7 +51,8 @@ func (a *access) metrics(next http.Handler) http.Handler {
 		token := *a.token.Load()
 		if token == "" {
 			if !a.anywhere && webport.IsRemote(r) {
-				writeText(w, http.StatusForbidden, "other machines need a token for metrics, and the broker has none: it needs the setting metrics-token-file")
+				writeText(w, http.StatusForbidden, "other machines need a token for metrics, and the broker has none: "+
+					"it needs the setting metrics-token-file. On its own machine, ask for localhost without a proxy")
 				return
 			}
 			next.ServeHTTP(w, r)

@@ -9,7 +9,7 @@ import (
 )
 
 // IsRemote reports whether a request may come from another machine, which includes one whose address cannot be parsed.
-// A request through a local proxy counts as local, unless Proxies.Resolve has replaced its address.
+// The request must have passed Proxies.Resolve, which detects a proxy on this machine.
 func IsRemote(r *http.Request) bool { return !hostOf(r.RemoteAddr).IsLoopback() }
 
 // hostOf returns the IP address in HOST:PORT, or the zero address if it cannot be parsed.

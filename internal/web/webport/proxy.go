@@ -36,17 +36,37 @@ func (p Proxies) trusts(ip netip.Addr) bool {
 
 type proxiedKey struct{}
 
+// unknownClient is the address of a client that its proxy has not identified. It does not count as local.
+var unknownClient = netip.IPv4Unspecified()
+
 // Resolve returns a handler that passes requests to next. In a request from a trusted proxy, RemoteAddr becomes the
-// address that the proxy reports, with the port 0.
+// address that the proxy reports, with the port 0. A request that has passed any proxy never keeps a loopback address.
 func (p Proxies) Resolve(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if hops := r.Header["X-Forwarded-For"]; len(hops) > 0 && p.trusts(hostOf(r.RemoteAddr)) {
-			client := p.clientOf(hostOf(r.RemoteAddr), strings.Join(hops, ","))
+		client, hops := hostOf(r.RemoteAddr), r.Header["X-Forwarded-For"]
+		isProxied := len(hops) > 0 && p.trusts(client)
+		if isProxied {
+			client = p.clientOf(client, strings.Join(hops, ","))
+		}
+		if client.IsLoopback() && hasPassedProxy(r) {
+			client, isProxied = unknownClient, true
+		}
+		if isProxied {
 			r = r.WithContext(context.WithValue(r.Context(), proxiedKey{}, true))
 			r.RemoteAddr = netip.AddrPortFrom(client, 0).String()
 		}
 		next.ServeHTTP(w, r)
 	})
+}
+
+// hasPassedProxy reports whether a request from the loopback has a public host name, or a header that proxies add.
+func hasPassedProxy(r *http.Request) bool {
+	for name := range r.Header {
+		if name == "Forwarded" || name == "Via" || name == "X-Real-Ip" || strings.HasPrefix(name, "X-Forwarded-") {
+			return true
+		}
+	}
+	return !isLoopback(hostName(r.Host))
 }
 
 // clientOf returns the last address in hops that is not a trusted proxy. The client can forge the earlier ones.
@@ -62,7 +82,7 @@ func (p Proxies) clientOf(peer netip.Addr, hops string) netip.Addr {
 		}
 		switch {
 		case !ip.IsValid():
-			return netip.IPv4Unspecified() // an unknown client must not count as local
+			return unknownClient
 		case ip.IsLoopback() && !peer.IsLoopback():
 			return peer // the loopback of another machine
 		}

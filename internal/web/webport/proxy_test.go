@@ -17,11 +17,36 @@ func TestOnlyTrustedProxiesReportAnAddress(t *testing.T) {
 		{"127.0.0.1:1", "[2001:db8::1]:443", "[2001:db8::1]:0"},
 		{"127.0.0.1:1", "unknown", "0.0.0.0:0"},
 		{"10.0.0.5:1", "127.0.0.1", "10.0.0.5:0"},
+		{"127.0.0.1:1", "127.0.0.1", "0.0.0.0:0"},
 	} {
 		proxies.Resolve(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 			if r.RemoteAddr != x.want {
 				t.Errorf("%s reports %q: got %s, want %s", x.peer, x.header, r.RemoteAddr, x.want)
 			}
 		})).ServeHTTP(nil, &http.Request{RemoteAddr: x.peer, Header: http.Header{"X-Forwarded-For": {x.header}}})
+	}
+}
+
+func TestARequestThroughALocalProxyIsRemote(t *testing.T) {
+	for _, x := range []struct {
+		host, header string
+		isRemote     bool
+	}{
+		{"localhost:7652", "Accept", false},
+		{"[::1]:7652", "Accept", false},
+		{"mq.example", "Accept", true},
+		{"127.0.0.1:7652", "X-Forwarded-For", true},
+		{"127.0.0.1:7652", "X-Forwarded-Proto", true},
+		{"127.0.0.1:7652", "X-Real-IP", true},
+		{"127.0.0.1:7652", "Forwarded", true},
+		{"127.0.0.1:7652", "Via", true},
+	} {
+		r := &http.Request{RemoteAddr: "127.0.0.1:1", Host: x.host, Header: http.Header{}}
+		r.Header.Set(x.header, "127.0.0.1")
+		Proxies(nil).Resolve(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			if IsRemote(r) != x.isRemote || CallerOf(r).Proxied != x.isRemote {
+				t.Errorf("%s with %s: the caller is %+v", x.host, x.header, CallerOf(r))
+			}
+		})).ServeHTTP(nil, r)
 	}
 }
