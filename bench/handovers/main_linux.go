@@ -14,9 +14,14 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/leasemq/leasemq/bench/internal/versions"
 )
 
-const previousRelease = "786b6279"
+// workerPackage is compiled against each version's client.
+const workerPackage = "bench/handovers/worker"
+
+type version = versions.Version
 
 type options struct {
 	candidate, previous, cells string
@@ -40,7 +45,7 @@ func main() {
 	}
 	flags := c.Flags()
 	flags.StringVar(&o.candidate, "candidate", "", "`COMMIT` to judge (default: the checkout)")
-	flags.StringVar(&o.previous, "previous", previousRelease, "`COMMIT` of the release to compare with, 0.8 or later")
+	flags.StringVar(&o.previous, "previous", versions.PreviousRelease, "`COMMIT` of the release to compare with, 0.8 or later")
 	flags.StringVar(&o.cells, "cells", "", "run only the cells whose name, EVENT/WORKER/PATH, matches this `REGEXP`")
 	flags.BoolVar(&o.list, "list", false, "print the names of the cells instead of running them")
 	flags.BoolVar(&o.mix, "mix", false, "run each version's workers with the other's broker; neither may be worse than the previous release")
@@ -118,23 +123,19 @@ func checkMachine(ctx context.Context) error {
 
 // prepare builds both versions in dir.
 func prepare(ctx context.Context, o options, dir string) (*runner, error) {
-	root, err := output(ctx, "go", "list", "-m", "-f", "{{.Dir}}", "github.com/leasemq/leasemq")
+	builder, err := versions.NewBuilder(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("run the command in the repository of leasemq: %w", err)
+		return nil, err
 	}
-	r := &runner{dir: dir, judge: judge{differences: namedDifferences, isMixed: o.mix}}
-	if r.judge.release, err = output(ctx, "git", "-C", root, "rev-parse", "--verify", o.previous+"^{commit}"); err != nil {
+	r := &runner{dir: dir, python: builder.Python, judge: judge{differences: namedDifferences, isMixed: o.mix}}
+	if r.judge.release, err = versions.Output(ctx, "git", "-C", builder.Root, "rev-parse", "--verify", o.previous+"^{commit}"); err != nil {
 		return nil, fmt.Errorf("--previous: %w", err)
 	}
-	// python3 may be a version manager's script, which is slow to start.
-	if r.python, err = output(ctx, "python3", "-c", "import sys; print(sys.executable)"); err != nil {
-		return nil, err
-	}
-	candidate, err := build(ctx, root, o.candidate, r.python, filepath.Join(dir, "candidate"))
+	candidate, err := builder.Build(ctx, o.candidate, filepath.Join(dir, "candidate"), workerPackage)
 	if err != nil {
 		return nil, err
 	}
-	previous, err := build(ctx, root, o.previous, r.python, filepath.Join(dir, "previous"))
+	previous, err := builder.Build(ctx, o.previous, filepath.Join(dir, "previous"), workerPackage)
 	if err != nil {
 		return nil, err
 	}

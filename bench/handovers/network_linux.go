@@ -6,6 +6,8 @@ import (
 	"net"
 	"os"
 	"syscall"
+
+	"github.com/leasemq/leasemq/bench/internal/versions"
 )
 
 // A trial has two hosts, which a veth pair connects. The brokers, the proxy and the spare worker run in the trial's own
@@ -26,7 +28,7 @@ func onWorkerHost(args ...string) []string {
 }
 
 func execute(args ...string) {
-	_, err := output(context.Background(), args...)
+	_, err := versions.Output(context.Background(), args...)
 	must(err)
 }
 

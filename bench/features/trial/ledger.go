@@ -1,0 +1,50 @@
+//go:build linux
+
+package main
+
+import (
+	"fmt"
+	"strconv"
+	"sync/atomic"
+)
+
+// ledger checks that each job is done once. Jobs are numbered from 0.
+type ledger struct {
+	numJobs   int
+	keyStride int // in an ordered group, the distance between two jobs of a key; otherwise 0
+	timesDone []atomic.Int32
+	numDone   atomic.Int64
+	allDone   chan struct{}
+}
+
+func newLedger(numJobs int, r row) *ledger {
+	l := &ledger{numJobs: numJobs, timesDone: make([]atomic.Int32, numJobs), allDone: make(chan struct{})}
+	if r.group.Ordered {
+		l.keyStride = r.keys
+	}
+	return l
+}
+
+// numberBytes is the length of the job's number, with which each body begins.
+const numberBytes = 8
+
+func numberOf(body []byte) int { return get(strconv.Atoi(string(body[:numberBytes]))) }
+
+func (l *ledger) record(job int) {
+	if before := job - l.keyStride; l.keyStride > 0 && before >= 0 && l.timesDone[before].Load() == 0 {
+		must(fmt.Errorf("job %d ran before job %d of the same key", job, before))
+	}
+	l.timesDone[job].Add(1)
+	if l.numDone.Add(1) == int64(l.numJobs) {
+		close(l.allDone)
+	}
+}
+
+func (l *ledger) check() error {
+	for job := range l.timesDone {
+		if n := l.timesDone[job].Load(); n != 1 {
+			return fmt.Errorf("job %d was done %d times", job, n)
+		}
+	}
+	return nil
+}
