@@ -128,7 +128,7 @@ type runner struct {
 }
 
 func (r *runner) build(ctx context.Context, s side, commit string) error {
-	v, err := r.builder.Build(ctx, commit, filepath.Join(r.dir, s.String()), trialPackage)
+	v, err := r.builder.Build(ctx, commit, filepath.Join(r.dir, s.String()), trialPackage, "./cmd/leasemq-gateway")
 	r.programs[s] = filepath.Join(v.Dir, filepath.Base(trialPackage))
 	return err
 }

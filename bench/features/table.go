@@ -113,7 +113,7 @@ func printTable(w io.Writer, rows []*row) {
 	if hasControl {
 		header += " ÷ control |"
 	}
-	fmt.Fprintln(w, "CPU is the broker's CPU time per job. Each ÷ has the ratio of the rates, and that of the CPU times.")
+	fmt.Fprintln(w, "CPU is the time of the broker and the gateway per job. Each ÷ has the ratio of the rates, and that of the CPU times.")
 	fmt.Fprintf(w, "\n%s\n%s|\n", header, strings.Repeat("|---", strings.Count(header, "|")-1))
 	for _, r := range rows {
 		own, plain := r.results[candidate], rows[slices.IndexFunc(rows, func(p *row) bool { return p.Name == r.Plain })]

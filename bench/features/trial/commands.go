@@ -4,54 +4,78 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
-	"fmt"
-	"os"
 	"os/exec"
-	"syscall"
+	"slices"
+
+	"github.com/leasemq/leasemq/client"
 )
 
-// command prepares a program that uses the trial's broker and version.
-func (t *trial) command(program string, args ...string) *exec.Cmd {
-	c := exec.Command(program, args...)
-	c.Env = append(os.Environ(), "LEASEMQ_ADDR="+t.broker.Addr,
-		"LEASEMQ_BINARY="+besideSelf("leasemq"), "PYTHONPATH="+besideSelf("python"))
-	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	return c
-}
+func (t *trial) leasemq(args ...string) *exec.Cmd { return t.command(besideSelf("leasemq"), args...) }
 
-// leasemq runs a command, and returns its output.
-func (t *trial) leasemq(args ...string) []byte {
-	c := t.command(besideSelf("leasemq"), args...)
-	var stderr bytes.Buffer
-	c.Stderr = &stderr
-	output, err := c.Output()
-	if err != nil {
-		must(fmt.Errorf("%v: %w: %s", c, err, &stderr))
-	}
+// measureCommand measures a command with its start, and returns its output.
+func (t *trial) measureCommand(input []byte, args ...string) (output []byte) {
+	c := t.leasemq(args...)
+	c.Stdin = bytes.NewReader(input)
+	t.measure(func() { output = <-start(c) })
 	return output
 }
 
-// measureBulk measures a command that changes all jobs, and checks the count that it reports in a field of its JSON.
-func (t *trial) measureBulk(field string, args ...string) {
-	var output []byte
-	t.measure(func() { output = t.leasemq(append(args, "-o", "json")...) })
-	var report map[string]any
-	must(json.Unmarshal(output, &report))
-	expect(fmt.Sprintf("%q in %s", field, bytes.TrimSpace(output)), report[field], any(float64(t.numJobs)))
+func sendByCommand(t *trial) {
+	t.measureCommand(t.jsonLines(0, t.numJobs), "send", "--topic", topic, "--format", "jsonl")
+	t.checkStored()
 }
 
-// recordRemoval checks that no job is left, and then counts all as done.
-func (t *trial) recordRemoval() {
-	left := t.backlog()
-	expect("jobs left", left.Open+left.Delayed+left.Dead, 0)
-	for job := range t.numJobs {
-		t.record(job)
+func popByCommand(t *trial) {
+	t.fill()
+	t.recordLines(t.measureCommand(nil, "pop", "--topic", topic, "--group", group, "--until-empty"))
+	t.awaitEnd()
+}
+
+// fillAndFail sends the jobs, and makes them dead or retrying if the feature says so.
+func (t *trial) fillAndFail() {
+	t.fill()
+	failure := map[action]error{reject: client.ErrReject("rejected"), failOnce: errFirstAttempt}[t.action]
+	if failure == nil {
+		return
+	}
+	working, stop := context.WithCancel(ctx)
+	go func() {
+		await(func() bool {
+			b := t.backlog()
+			return b.Ready+b.Leased == 0
+		})
+		stop()
+	}()
+	must(t.client.Work(working, group, topic, func(context.Context, *client.Delivery) error { return failure }, client.Handlers(defaultHandlers)))
+}
+
+// bulk measures a command that removes all jobs, or makes them ready again.
+func bulk(args ...string) func(*trial) {
+	return func(t *trial) {
+		t.fillAndFail()
+		var report struct{ Done int }
+		must(json.Unmarshal(t.measureCommand(nil, slices.Concat(args, []string{"-o", "json"})...), &report))
+		expect("jobs that the command reports", report.Done, t.numJobs)
+		if !slices.Contains(args, "retry") {
+			t.checkRemoved()
+			return
+		}
+		t.action = ""
+		t.drain()
 	}
 }
 
-func recallByCommand(t *trial) {
-	t.fill()
-	t.measureBulk("done", "delay", "recall", "--topic", topic, "--tag", tag)
-	t.recordRemoval()
+func listDead(t *trial) {
+	t.fillAndFail()
+	var letters []struct{ ID string }
+	must(json.Unmarshal(t.measureCommand(nil, "dlq", "list", "--group", group, "--all", "-o", "json"), &letters))
+	jobs := map[string]int{}
+	for job, id := range t.ids {
+		jobs[id.String()] = job
+	}
+	for _, letter := range letters {
+		t.record(jobs[letter.ID])
+	}
 }

@@ -3,9 +3,13 @@
 package main
 
 import (
-	"bytes"
+	"cmp"
+	"encoding/base64"
 	"fmt"
+	"math/rand/v2"
 	"strconv"
+	"sync"
+	"sync/atomic"
 
 	"github.com/leasemq/leasemq/client"
 )
@@ -13,24 +17,35 @@ import (
 const (
 	topic, group, tag = "jobs", "jobs", "job"
 
-	bodyBytes = 200
-	fillBatch = 1000
+	// numCallers is the number of concurrent calls where each call waits for its answer.
+	numCallers = 64
+	// fillBytes is the size of the batches that fill a topic.
+	fillBytes = 200_000
 )
 
-var padding = bytes.Repeat([]byte("x"), bodyBytes-numberBytes)
-
-func (t *trial) createGroup() {
+// setUp creates the topics and the group.
+func (t *trial) setUp() {
 	rules := t.group
-	rules.Profile = "jobs"
-	must(t.client.CreateTopicWith(ctx, topic, client.TopicOptions{}))
+	rules.Profile, t.topic.Queues = "jobs", 8
 	must(t.client.CreateGroupWith(ctx, group, rules))
-	get(t.client.Subscribe(ctx, group, topic, client.SubscribeOptions{}))
+	t.topics = []string{topic}
+	for i := 1; i < t.numTopics; i++ {
+		t.topics = append(t.topics, topic+strconv.Itoa(i))
+	}
+	inParallel(len(t.topics), func(i int) {
+		must(t.client.CreateTopicWith(ctx, t.topics[i], t.topic))
+		get(t.client.Subscribe(ctx, group, t.topics[i], client.SubscribeOptions{}))
+	})
+	noise := make([]byte, cmp.Or(t.bodyBytes, 200))
+	rand.NewChaCha8([32]byte{}).Read(noise)
+	t.padding = base64.StdEncoding.EncodeToString(noise)[:len(noise)-numberBytes]
+	t.ids = make([]client.MessageID, t.numJobs)
 }
 
 func (t *trial) newMessage(job int) *client.Message {
-	m := &client.Message{Topic: topic, Body: fmt.Appendf(make([]byte, 0, bodyBytes), "%0*d%s", numberBytes, job, padding)}
-	if t.keys > 0 {
-		m.OrderKey = "key-" + strconv.Itoa(job%t.keys)
+	m := &client.Message{Topic: t.topics[job%len(t.topics)], Tag: tag, Body: fmt.Appendf(nil, "%0*d%s", numberBytes, job, t.padding)}
+	if t.numKeys > 0 {
+		m.OrderKey = "key-" + strconv.Itoa(job%t.numKeys)
 	}
 	if t.message != nil {
 		t.message(job, m)
@@ -38,30 +53,74 @@ func (t *trial) newMessage(job int) *client.Message {
 	return m
 }
 
-// fill sends all jobs in order.
+// fill sends all jobs in batches, in the order of their numbers within each topic.
 func (t *trial) fill() {
-	for first := 0; first < t.numJobs; first += fillBatch {
-		var batch []*client.Message
-		for job := first; job < min(first+fillBatch, t.numJobs); job++ {
-			batch = append(batch, t.newMessage(job))
+	step := len(t.topics)
+	inParallel(step, func(job int) {
+		for job < t.numJobs {
+			first := job
+			var batch []*client.Message
+			for ; job < t.numJobs && len(batch)*len(t.padding) < fillBytes; job += step {
+				batch = append(batch, t.newMessage(job))
+			}
+			for i, sent := range get(t.producer.SendBatch(ctx, batch[0].Topic, batch)) {
+				must(sent.Err)
+				t.ids[first+i*step] = sent.ID
+			}
 		}
-		for _, sent := range get(t.producer.SendBatch(ctx, topic, batch)) {
-			must(sent.Err)
-		}
+	})
+}
+
+// backlog returns the sums for all topics.
+func (t *trial) backlog() (sum client.Backlog) {
+	for _, b := range get(t.client.Backlog(ctx, client.BacklogFilter{Group: group})) {
+		sum.Open, sum.Ready, sum.Leased = sum.Open+b.Open, sum.Ready+b.Ready, sum.Leased+b.Leased
+		sum.Delayed, sum.Dead = sum.Delayed+b.Delayed, sum.Dead+b.Dead
+	}
+	return sum
+}
+
+// awaitEnd returns when the broker has stored the end of every job.
+func (t *trial) awaitEnd() {
+	var b client.Backlog
+	await(func() bool {
+		b = t.backlog()
+		return b.Open == 0
+	})
+	if t.action == reject {
+		expect("dead letters", int(b.Dead), t.numJobs)
+	} else {
+		expect("dead letters", b.Dead, 0)
 	}
 }
 
-func (t *trial) backlog() client.Backlog {
-	return get(t.client.Backlog(ctx, client.BacklogFilter{Topic: topic, Group: group}))[0]
+// checkStored verifies that the broker has each job once. It runs them, unless they are delayed.
+func (t *trial) checkStored() {
+	if b := t.backlog(); b.Delayed > 0 {
+		expect("delayed and open jobs", [2]int{int(b.Delayed), int(b.Open)}, [2]int{t.numJobs, 0})
+		t.recordAll()
+		return
+	}
+	t.drain()
 }
 
-// awaitAcks returns when the broker has stored the acks of all jobs.
-func (t *trial) awaitAcks() {
-	await(func() bool {
-		var done uint64
-		for _, cursor := range get(t.client.ShowGroup(ctx, group)).Cursors {
-			done += cursor.Settled
-		}
-		return done >= uint64(t.numJobs)
-	})
+// checkRemoved verifies that the broker has no job left.
+func (t *trial) checkRemoved() {
+	b := t.backlog()
+	expect("jobs left", b.Open+b.Delayed+b.Dead, 0)
+	t.recordAll()
+}
+
+// inParallel calls f with each number below n, in numCallers goroutines.
+func inParallel(n int, f func(int)) {
+	var next atomic.Int64
+	var callers sync.WaitGroup
+	for range numCallers {
+		callers.Go(func() {
+			for i := int(next.Add(1)) - 1; i < n; i = int(next.Add(1)) - 1 {
+				f(i)
+			}
+		})
+	}
+	callers.Wait()
 }

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"bytes"
 	"fmt"
 	"strconv"
 	"sync/atomic"
@@ -17,10 +18,10 @@ type ledger struct {
 	allDone   chan struct{}
 }
 
-func newLedger(numJobs int, r row) *ledger {
+func newLedger(numJobs int, f feature) *ledger {
 	l := &ledger{numJobs: numJobs, timesDone: make([]atomic.Int32, numJobs), allDone: make(chan struct{})}
-	if r.group.Ordered {
-		l.keyStride = r.keys
+	if f.group.Ordered {
+		l.keyStride = f.numKeys
 	}
 	return l
 }
@@ -37,6 +38,20 @@ func (l *ledger) record(job int) {
 	l.timesDone[job].Add(1)
 	if l.numDone.Add(1) == int64(l.numJobs) {
 		close(l.allDone)
+	}
+}
+
+// recordLines records the jobs whose bodies or numbers a program has printed.
+func (l *ledger) recordLines(output []byte) {
+	for line := range bytes.Lines(output) {
+		l.record(numberOf(line))
+	}
+}
+
+// recordAll is for rows whose jobs do not run, and which have checked the broker's counts instead.
+func (l *ledger) recordAll() {
+	for job := range l.numJobs {
+		l.record(job)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"flag"
 	"fmt"
 	"log"
+	"net"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -22,11 +23,12 @@ import (
 )
 
 var (
-	rowName = flag.String("row", "", "the row to run")
-	dataDir = flag.String("data", "", "a new data directory")
-	python  = flag.String("python", "python3", "the Python interpreter")
-	scale   = flag.Float64("scale", 1, "factor for the number of jobs")
-	limit   = flag.Duration("limit", time.Minute, "time limit of the measurement")
+	rowName    = flag.String("row", "", "the row to run")
+	dataDir    = flag.String("data", "", "a new data directory")
+	python     = flag.String("python", "python3", "the Python interpreter")
+	scale      = flag.Float64("scale", 1, "factor for the number of jobs")
+	limit      = flag.Duration("limit", time.Minute, "time limit of the measurement")
+	persistent = flag.Bool("persistent", false, "be a persistent process of leasemq work")
 
 	// ctx never ends, because the end of the process ends a trial and its children.
 	ctx = context.Background()
@@ -40,20 +42,30 @@ const maxSetUp = 3 * time.Minute
 func main() {
 	log.SetFlags(0)
 	flag.Parse()
-	type entry struct {
+	if *persistent {
+		servePersistently(action(os.Getenv("ACTION")))
+		return
+	}
+	type row struct {
 		Name, Plain string
 		Jobs        int
 	}
-	var list []entry
-	for _, r := range rows {
-		for _, factor := range []int{1, 10} {
-			size := fmt.Sprint("/x", factor)
-			e := entry{r.name + size, r.plain + size, max(1, int(float64(r.jobs*factor)**scale))}
-			if e.Name == *rowName {
-				printJSON(runTrial(r, e.Jobs))
-				return
+	var list []row
+	for _, p := range paths {
+		for _, s := range p.rows {
+			f, exists := features[s.feature]
+			if !exists {
+				log.Fatalf("there is no feature %q", s.feature)
 			}
-			list = append(list, e)
+			for _, factor := range []int{1, 10} {
+				size := fmt.Sprint("/x", factor)
+				r := row{p.rowName(s.feature) + size, p.plainName() + size, max(1, int(float64(s.jobs*factor)**scale))}
+				if r.Name == *rowName {
+					printJSON(runTrial(p, f, r.Jobs))
+					return
+				}
+				list = append(list, r)
+			}
 		}
 	}
 	if *rowName != "" {
@@ -73,12 +85,18 @@ func printJSON(value any) {
 
 // trial is one run of a row.
 type trial struct {
-	row
+	feature
 	*ledger
-	broker   *bench.Child
-	client   *client.Client
-	producer *client.Producer
-	result   result
+	broker     *bench.Child
+	client     *client.Client
+	producer   *client.Producer
+	apiAddr    string // for the rows of the HTTP API
+	gatewayPID int    // 0 without a gateway
+
+	topics  []string
+	padding string             // follows the job's number in each body
+	ids     []client.MessageID // of the jobs that fill has sent
+	result  result
 }
 
 type result struct {
@@ -87,18 +105,27 @@ type result struct {
 }
 
 // runTrial returns a result or an error.
-func runTrial(r row, numJobs int) any {
-	broker, err := bench.StartChild(ctx, bench.ChildOptions{Program: besideSelf("leasemq"), Dir: *dataDir})
+func runTrial(p path, f feature, numJobs int) any {
+	t := &trial{feature: f, ledger: newLedger(numJobs, f)}
+	options := bench.ChildOptions{Program: besideSelf("leasemq"), Dir: *dataDir}
+	if p.via == "http" {
+		var err error
+		if t.apiAddr, err = freeAddr(); err != nil {
+			return err
+		}
+		options.Args = []string{"--api", t.apiAddr}
+	}
+	broker, err := bench.StartChild(ctx, options)
 	if err != nil {
 		return err
 	}
 	defer broker.Kill()
 	go func() {
-		t := &trial{row: r, ledger: newLedger(numJobs, r), broker: broker}
+		t.broker = broker
 		t.client = get(client.Dial(ctx, broker.Addr, client.Options{}))
 		t.producer = t.client.Producer(client.ProducerOptions{})
-		t.createGroup()
-		r.run(t)
+		t.setUp()
+		p.run(t)
 		must(t.ledger.check())
 		outcomes <- t.result
 	}()
@@ -115,11 +142,18 @@ func runTrial(r row, numJobs int) any {
 // measure times work. If that exceeds the limit, the trial ends with the result so far.
 func (t *trial) measure(work func()) {
 	runtime.GC()
-	began, cpuBefore := time.Now(), cpuTime(t.broker.PID())
-	soFar := func(isCut bool) result { return result{time.Since(began), cpuTime(t.broker.PID()) - cpuBefore, isCut} }
+	began, cpuBefore := time.Now(), t.serverCPU()
+	soFar := func(isCut bool) result { return result{time.Since(began), t.serverCPU() - cpuBefore, isCut} }
 	defer time.AfterFunc(*limit, func() { outcomes <- soFar(true) }).Stop()
 	work()
 	t.result = soFar(false)
+}
+
+func (t *trial) serverCPU() time.Duration {
+	if t.gatewayPID != 0 {
+		return cpuTime(t.broker.PID()) + cpuTime(t.gatewayPID)
+	}
+	return cpuTime(t.broker.PID())
 }
 
 // cpuTime reads the CPU clock of a process, as clock_getcpuclockid(3) names it. The ticks of /proc are too coarse.
@@ -132,6 +166,14 @@ func cpuTime(pid int) time.Duration {
 
 // besideSelf returns the path of a file that belongs to this program's version.
 func besideSelf(name string) string { return filepath.Join(filepath.Dir(os.Args[0]), name) }
+
+func freeAddr() (string, error) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return "", err
+	}
+	return l.Addr().String(), l.Close()
+}
 
 // must ends the trial if there is an error. Any goroutine can call it.
 func must(err error) {

@@ -3,59 +3,143 @@
 package main
 
 import (
+	"cmp"
 	"math/rand/v2"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
 )
 
-// row is one feature through one interface.
-type row struct {
-	name  string // FEATURE/INTERFACE
-	plain string // the row to compare with
-	jobs  int    // at the usual size
-	run   func(*trial)
-
-	group    client.GroupOptions
-	keys     int                              // number of order keys, which the jobs take in turn
-	message  func(job int, m *client.Message) // sets the feature's options
-	handlers int                              // 0 means 8
-	handle   func(*trial, *client.Delivery) error
+// feature describes how jobs differ from plain ones. Every interface reads the same description.
+type feature struct {
+	topic     client.TopicOptions
+	group     client.GroupOptions
+	numTopics int // 0 means 1
+	numKeys   int // order keys, which the jobs take in turn
+	bodyBytes int // 0 means 200
+	message   func(job int, m *client.Message)
+	handlers  int // 0 means 8
+	action    action
 }
 
-var (
-	ordered     = client.GroupOptions{Ordered: true}
-	fair        = client.GroupOptions{Fair: true}
-	threePerKey = client.GroupOptions{MaxPerKey: 3}
+// action is what a handler does besides recording its job. worker.py uses the same names.
+type action string
+
+const (
+	sleep      action = "sleep" // for 5 to 15 ms
+	setResult  action = "result"
+	emit       action = "output"
+	checkpoint action = "checkpoint"
+	failOnce   action = "retry"
+	reject     action = "reject"
+	runTask    action = "task"
+	runSteps   action = "steps" // a task with three steps
 )
 
-var rows = []row{
-	{name: "plain/go", plain: "plain/go", jobs: 100_000, run: workInGo},
-	{name: "ordered/go", plain: "plain/go", jobs: 20_000, run: workInGo, group: ordered, keys: 10_000},
-	{name: "ordered-one-key/go", plain: "plain/go", jobs: 500, run: workInGo, group: ordered, keys: 1},
-	{name: "fair/go", plain: "plain/go", jobs: 10_000, run: workInGo, group: fair, keys: 100},
-	{name: "three-per-key/go", plain: "plain/go", jobs: 10_000, run: workInGo, group: threePerKey, keys: 100},
-	{name: "varying-handlers/go", plain: "plain/go", jobs: 2000, run: workInGo, handlers: 64, handle: sleepAbout10ms},
-
-	{name: "plain/python", plain: "plain/python", jobs: 4000, run: workInPython("plain")},
-	{name: "ordered/python", plain: "plain/python", jobs: 4000, run: workInPython("plain"), group: ordered, keys: 10_000},
-
-	{name: "recall-delayed/command", plain: "plain/go", jobs: 100_000, run: recallByCommand, message: dueInOrder},
-	{name: "recall-delayed-random/command", plain: "plain/go", jobs: 100_000, run: recallByCommand, message: dueAtRandom},
+var features = map[string]feature{
+	"plain":            {},
+	"ordered":          {group: client.GroupOptions{Ordered: true}, numKeys: 10_000},
+	"ordered-one-key":  {group: client.GroupOptions{Ordered: true}, numKeys: 1},
+	"fair":             {group: client.GroupOptions{Fair: true}, numKeys: 100},
+	"three-per-key":    {group: client.GroupOptions{MaxPerKey: 3}, numKeys: 100},
+	"order-keys":       {numKeys: 10_000},
+	"varying-handlers": {handlers: 64, action: sleep},
+	"priorities":       {topic: client.TopicOptions{Priorities: true}, message: withPriority},
+	"unique-keys":      {topic: client.TopicOptions{UniqueUntil: client.UniqueUntilEnded}, message: withUniqueKey},
+	"large":            {bodyBytes: 64 << 10},
+	"many-topics":      {numTopics: 200, handlers: 1},
+	"results":          {action: setResult},
+	"output":           {action: emit},
+	"checkpoints":      {action: checkpoint},
+	"retries":          {group: client.GroupOptions{BackOff: client.BackOffNone}, action: failOnce},
+	"dead":             {action: reject},
+	"retrying":         {group: client.GroupOptions{BackOff: client.BackOffFixed, BackOffMin: time.Hour}, action: failOnce},
+	"tasks":            {action: runTask, message: asTask},
+	"steps":            {action: runSteps, message: asTask},
+	"due-soon":         {message: func(job int, m *client.Message) { m.Delay = time.Millisecond + randomFor(job, 50*time.Millisecond) }},
+	"delayed":          {message: func(job int, m *client.Message) { m.Delay = time.Hour + time.Duration(job)*time.Millisecond }},
+	"delayed-random":   {message: dueAtRandom},
+	"delayed-unique":   {message: func(job int, m *client.Message) { dueAtRandom(job, m); withUniqueKey(job, m) }},
 }
 
-func dueInOrder(job int, m *client.Message) {
-	m.Tag, m.Delay = tag, time.Hour+time.Duration(job)*time.Millisecond
+// path is one operation through one interface. Without an operation, a worker drains a backlog.
+type path struct {
+	operation, via string
+	run            func(*trial)
+	plain          string // the row to compare with; empty means this path's first row
+	rows           []sized
 }
 
-func dueAtRandom(job int, m *client.Message) {
-	m.Tag, m.Delay = tag, time.Hour+randomFor(job, 24*time.Hour)
+// sized names a feature, with the usual number of jobs.
+type sized struct {
+	feature string
+	jobs    int
 }
 
-func sleepAbout10ms(_ *trial, d *client.Delivery) error {
-	time.Sleep(5*time.Millisecond + randomFor(numberOf(get(d.Body())), 10*time.Millisecond))
-	return nil
+var paths = []path{
+	{"", "go", workInGo, "", []sized{
+		{"plain", 100_000}, {"ordered", 20_000}, {"ordered-one-key", 500}, {"fair", 10_000}, {"three-per-key", 10_000},
+		{"varying-handlers", 1000}, {"priorities", 30_000}, {"unique-keys", 30_000}, {"large", 200}, {"many-topics", 20_000},
+		{"results", 20_000}, {"output", 10_000}, {"checkpoints", 1000}, {"retries", 10_000}, {"dead", 10_000},
+		{"tasks", 20_000}, {"steps", 500},
+	}},
+	{"", "python", workInPython, "", []sized{
+		{"plain", 3000}, {"ordered", 2000}, {"large", 200}, {"results", 1000}, {"output", 1000}, {"checkpoints", 500},
+		{"retries", 500}, {"tasks", 1000}, {"steps", 200},
+	}},
+	{"", "work", workPersistently, "", []sized{
+		{"plain", 5000}, {"ordered", 2000}, {"results", 3000}, {"output", 3000}, {"checkpoints", 1000}, {"retries", 2000},
+	}},
+	{"process-per-job", "work", workWithProcesses, "plain/work", []sized{{"plain", 100}}},
+	{"", "command", popByCommand, "plain/go", []sized{{"plain", 20_000}}},
+	{"", "gateway", workThroughGateway, "", []sized{{"plain", 5000}, {"ordered", 3000}}},
+
+	{"send", "go", sendInGo, "", []sized{
+		{"plain", 30_000}, {"order-keys", 30_000}, {"priorities", 30_000}, {"unique-keys", 30_000}, {"delayed-random", 30_000},
+		{"large", 200}, {"many-topics", 20_000},
+	}},
+	{"send", "python", sendInPython, "", []sized{{"plain", 5000}, {"unique-keys", 5000}, {"delayed-random", 5000}}},
+	{"send", "command", sendByCommand, "", []sized{{"plain", 10_000}, {"unique-keys", 10_000}, {"delayed-random", 10_000}}},
+	{"send", "http", sendOverHTTP, "", []sized{{"plain", 2000}, {"unique-keys", 2000}, {"delayed-random", 2000}, {"large", 200}}},
+	{"send-batches", "http", sendBatchesOverHTTP, "send/http", []sized{{"plain", 10_000}}},
+	{"send", "gateway", sendThroughGateway, "", []sized{{"plain", 1000}, {"order-keys", 1000}, {"delayed-random", 1000}}},
+
+	{"send-and-work", "go", sendAndWorkInGo, "", []sized{{"plain", 20_000}, {"due-soon", 20_000}}},
+	{"wait", "go", waitInGo, "send-and-work/go", []sized{{"results", 2000}, {"output", 2000}}},
+	{"wait", "http", waitOverHTTP, "send/http", []sized{{"results", 1000}}},
+
+	{"cancel", "go", cancelInGo, "send/go", []sized{{"plain", 5000}, {"delayed-random", 5000}}},
+	{"replace", "go", replaceInGo, "send/go", []sized{{"delayed-unique", 5000}}},
+	{"recall", "command", bulk("delay", "recall", "--topic", topic, "--tag", tag), "plain/go",
+		[]sized{{"delayed", 100_000}, {"delayed-random", 100_000}}},
+	{"cancel", "command", bulk("message", "cancel", "--group", group, "--tag", tag), "plain/go", []sized{{"plain", 30_000}}},
+	{"redrive", "command", bulk("dlq", "retry", "--group", group, "--everything"), "plain/go", []sized{{"dead", 30_000}}},
+	{"drop", "command", bulk("dlq", "drop", "--group", group, "--everything"), "plain/go", []sized{{"dead", 30_000}}},
+	{"list", "command", listDead, "plain/go", []sized{{"dead", 10_000}}},
+	{"retry-now", "command", bulk("retry", "now", "--group", group, "--everything"), "plain/go", []sized{{"retrying", 10_000}}},
 }
+
+// rowName returns a name such as "ordered/go", "send/http" or "send-large/http".
+func (p path) rowName(feature string) string {
+	if p.operation != "" && feature == "plain" {
+		feature = ""
+	}
+	return strings.Trim(p.operation+"-"+feature, "-") + "/" + p.via
+}
+
+func (p path) plainName() string { return cmp.Or(p.plain, p.rowName(p.rows[0].feature)) }
+
+func withPriority(job int, m *client.Message) {
+	m.Priority = [...]client.Priority{client.PriorityHigh, client.PriorityNormal, client.PriorityLow}[job%3]
+}
+
+func withUniqueKey(job int, m *client.Message) { m.UniqueKey = "order-" + strconv.Itoa(job) }
+
+func dueAtRandom(job int, m *client.Message) { m.Delay = time.Hour + randomFor(job, 24*time.Hour) }
+
+func asTask(_ int, m *client.Message) { m.Body = []byte(`{"body":"` + string(m.Body) + `"}`) }
 
 // randomFor returns a time below limit, which is the same for a job in every trial.
 func randomFor(job int, limit time.Duration) time.Duration {

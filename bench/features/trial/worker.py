@@ -1,24 +1,42 @@
-"""The Python workers of bench/features. Each prints the numbers of its jobs when it shuts down."""
+"""The Python worker of bench/features. rows.go lists the actions. It prints the numbers of its jobs at its shutdown."""
+
+import os
 
 import leasemq
+from leasemq import step
 
+ACTION = os.environ["ACTION"]
 NUMBER_BYTES = 8
-done: list[bytes] = []
+
+app = leasemq.App()
+done: list[str] = []
 
 
-def new_app() -> leasemq.App:
-    app = leasemq.App()
-
-    @app.on_shutdown
-    def print_done() -> None:
-        print(b"\n".join(done).decode(), flush=True)
-
-    return app
-
-
-plain = new_app()
+def handle(job: leasemq.Job) -> bytes:
+    if ACTION == "output":
+        job.emit(job.body)
+    elif ACTION == "checkpoint":
+        job.checkpoint(job.body)
+    elif ACTION == "retry" and job.attempt == 1:
+        raise leasemq.Retry(after="1ms")
+    done.append(job.body[:NUMBER_BYTES].decode())
+    return job.body
 
 
-@plain.handler("jobs", group="jobs", concurrency=8)
-async def handle(job: leasemq.Job) -> None:
-    done.append(job.body[:NUMBER_BYTES])
+def run_task(body: str) -> None:
+    if ACTION == "steps":
+        for name in ("reserve", "charge", "ship"):
+            step.run(name, str, name)
+    done.append(body[:NUMBER_BYTES])
+
+
+@app.on_shutdown
+def print_done() -> None:
+    print("\n".join(done), flush=True)
+
+
+if ACTION in ("task", "steps"):
+    app.configure_tasks(topic="jobs", concurrency=8)
+    app.task(name="job", topic="jobs", steps=ACTION == "steps")(run_task)
+else:
+    app.handler("jobs", group="jobs", concurrency=8, result=ACTION == "result")(handle)

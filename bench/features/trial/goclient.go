@@ -1,0 +1,161 @@
+//go:build linux
+
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/step"
+	"github.com/leasemq/leasemq/client/task"
+)
+
+const defaultHandlers = 8
+
+var errFirstAttempt = errors.New("the first attempt fails")
+
+// handle is the handler of all jobs that are no tasks.
+func (t *trial) handle(ctx context.Context, d *client.Delivery) (err error) {
+	body := get(d.Body())
+	job := numberOf(body)
+	switch t.action {
+	case sleep:
+		time.Sleep(5*time.Millisecond + randomFor(job, 10*time.Millisecond))
+	case setResult:
+		must(d.SetResult(body))
+	case emit:
+		must(d.Emit(body))
+	case checkpoint:
+		must(d.SaveCheckpoint(ctx, body))
+	case failOnce:
+		if d.Failures == 0 {
+			return errFirstAttempt
+		}
+	case reject:
+		err = client.ErrReject("rejected")
+	}
+	t.record(job)
+	return err
+}
+
+type taskArgs struct {
+	Body string `json:"body"`
+}
+
+func (t *trial) taskHandler() client.Handler {
+	options, steps := []task.Option{task.Topic(topic)}, []string(nil)
+	if t.action == runSteps {
+		options, steps = append(options, task.WithSteps()), []string{"reserve", "charge", "ship"}
+	}
+	var mux task.Mux
+	task.Handle(&mux, task.New[taskArgs](tag, options...), func(ctx context.Context, a taskArgs) error {
+		for _, name := range steps {
+			if _, err := step.Run(ctx, name, func(context.Context) (string, error) { return name, nil }); err != nil {
+				return err
+			}
+		}
+		t.record(numberOf([]byte(a.Body)))
+		return nil
+	})
+	return mux.Handler()
+}
+
+// startWorkers runs a worker for each topic until the trial ends.
+func (t *trial) startWorkers() {
+	handler := t.handle
+	if t.action == runTask || t.action == runSteps {
+		handler = t.taskHandler()
+	}
+	for _, name := range t.topics {
+		go func() {
+			must(t.client.Work(ctx, group, name, handler, client.Handlers(cmp.Or(t.handlers, defaultHandlers))))
+		}()
+	}
+}
+
+func (t *trial) drain() {
+	t.startWorkers()
+	<-t.allDone
+	t.awaitEnd()
+}
+
+func workInGo(t *trial) {
+	t.fill()
+	t.measure(t.drain)
+	t.checkResults()
+}
+
+// checkResults compares the results or the output of about a hundred jobs with their bodies.
+func (t *trial) checkResults() {
+	if t.action != setResult && t.action != emit {
+		return
+	}
+	for job := t.numJobs - 1; job >= 0; job -= 1 + t.numJobs/100 {
+		view := get(t.client.InspectJob(ctx, client.JobRef{Topic: topic, ID: t.ids[job]}))
+		expect("result or output", string(view.Result)+string(view.Output), string(t.newMessage(job).Body))
+	}
+}
+
+// sendAll sends the jobs one by one, without waiting for each answer.
+func (t *trial) sendAll(replace bool) {
+	for job := range t.numJobs {
+		m := t.newMessage(job)
+		m.Replace = replace
+		must(t.producer.SendAsync(ctx, m, func(sent client.SendResult, err error) {
+			must(err)
+			expect("the job is a duplicate", sent.Duplicate, false)
+		}))
+	}
+	must(t.producer.Flush(ctx))
+}
+
+func sendInGo(t *trial) {
+	t.measure(func() { t.sendAll(false) })
+	t.checkStored()
+}
+
+func replaceInGo(t *trial) {
+	t.fill()
+	t.measure(func() { t.sendAll(true) })
+	t.checkStored()
+}
+
+func sendAndWorkInGo(t *trial) {
+	t.startWorkers()
+	t.measure(func() {
+		t.sendAll(false)
+		<-t.allDone
+		t.awaitEnd()
+	})
+}
+
+// waitInGo lets each caller send a job, and wait for its result or follow its output.
+func waitInGo(t *trial) {
+	t.startWorkers()
+	t.measureCalls(func(job int) {
+		m := t.newMessage(job)
+		ref := client.JobRef{Topic: topic, ID: get(t.producer.Send(ctx, m)).ID}
+		var got []byte
+		if t.action == emit {
+			get(t.client.Follow(ctx, ref, func(c client.Chunk) error {
+				got = append(got, c.Data...)
+				return nil
+			}))
+		} else {
+			got = get(t.client.Wait(ctx, ref)).Result
+		}
+		expect("result or output", string(got), string(m.Body))
+	})
+}
+
+func cancelInGo(t *trial) {
+	t.fill()
+	t.measureCalls(func(job int) { get(t.client.CancelJob(ctx, client.JobRef{Topic: topic, ID: t.ids[job]})) })
+	t.checkRemoved()
+}
+
+// measureCalls measures one call for each job.
+func (t *trial) measureCalls(call func(job int)) { t.measure(func() { inParallel(t.numJobs, call) }) }
