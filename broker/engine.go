@@ -155,6 +155,14 @@ func (e *Engine) WritesStalled() bool { return e.node.WritesStalled() }
 // Epoch returns the number of this start of the broker.
 func (e *Engine) Epoch() uint32 { return e.node.Epoch() }
 
+// Site returns the number of the site, and whether it has not moved.
+func (e *Engine) Site() (number uint32, serves bool) {
+	e.node.Lock()
+	defer e.node.Unlock()
+	f := e.node.State.Site()
+	return f.Number, f.Number != 0 && !f.HasMoved()
+}
+
 // Log returns the engine's log, for reports.
 func (e *Engine) Log() *mmaplog.Log { return e.node.Log }
 

@@ -148,6 +148,8 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 		return 1
 	case codec.TypeUniqueRule:
 		return 14
+	case codec.TypeSite:
+		return codec.SiteFormat
 	case codec.TypeBackup, codec.TypeStepsExpire:
 		return 12
 	case codec.TypeTooLate:
@@ -192,6 +194,8 @@ func rowVersion(kind codec.RowKind) uint32 {
 		return 6
 	case kind >= codec.RowUniqueRule && kind <= codec.RowTakenKey:
 		return 14
+	case kind == codec.RowSite:
+		return codec.SiteFormat
 	case kind == codec.RowNotes:
 		return 3
 	case kind == codec.RowSchedule, kind == codec.RowEndings, kind == codec.RowKeyHolds, kind == codec.RowUniqueJob:

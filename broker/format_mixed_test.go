@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/internal/admin/inspect"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // A mixed directory holds the results of many features, both in a snapshot and in the log behind it. Its archive also
@@ -36,6 +37,7 @@ func TestMixedDirectory(t *testing.T) {
 		r.writeScheduleControl(prefix + "paused")
 		r.writeTracebacks(prefix)
 		r.dial().makeBackup(true)
+		r.dial().ok(protocol.OpMove, 0, &protocol.MoveRequest{Cancel: true, Force: true}, nil) // numbers the site
 		r.writeLateRetry(prefix + "late")
 		r.writeRetriedDeadLetter(prefix + "revived")
 		r.writeLateWithoutDelivery(prefix + "missed")

@@ -162,6 +162,7 @@ func TestRightsOfEveryRequest(t *testing.T) {
 		protocol.OpListFailures: true, protocol.OpListMembers: true, protocol.OpEndWait: true, protocol.OpShowOutbox: true,
 		protocol.OpDeleteSchedule: true, // its right depends on the schedule: see TestRightsOfSchedules
 		protocol.OpChangeSchedule: true,
+		protocol.OpRetireSite:     true, // it needs a proof: see TestOnlyANewerSiteWithTheSameKeyStopsABroker in package standby
 		protocol.OpListSteps:      true, // it needs two rights: see TestAResultThatItsReaderMayNotSeeIsHiddenAndStopsTheParent
 		protocol.OpListTopics:     true, protocol.OpListTopicRules: true, protocol.OpListGroups: true, protocol.OpListStalled: true, protocol.OpListBacklog: true,
 	}

@@ -94,6 +94,7 @@ type link struct {
 	stallTimeout      atomic.Int64 // in ns; see setStallTimeout
 	minSessionTimeout atomic.Int64 // the shortest timeout of a live session, in ns; 0 if there is no session
 	draining          atomic.Bool  // the broker has announced its shutdown on this connection
+	hasStandby        atomic.Bool  // the broker may have a standby, which can be promoted while the broker is down
 	cluster           atomic.Bool  // the link has used a broker with FeatureCluster; it is never reset
 	loggedIn          atomic.Bool  // loggingIn is set, and the login has succeeded
 	awake             awake

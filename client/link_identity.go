@@ -16,8 +16,8 @@ import (
 // Only a leader answers HELLO. A node without a leader accepts the connection and stays silent, so any address that
 // accepts a connection without stating an identity may belong to the client's cluster.
 //
-// A promoted standby has the identity of its source, and a higher site number if it has retired the source. The client
-// never returns to a lower one, because the old site would accept jobs that no worker gets.
+// A promoted standby has the identity of its source, and a higher site number. The client never returns to a lower
+// one, because the old site would accept jobs that no worker gets.
 //
 // python/src/leasemq/_sender/identity.py has the same rules.
 
@@ -42,7 +42,7 @@ const (
 var errForeign = errors.New("it belongs to another cluster")
 
 // errFormerSite marks an address at which a broker answers that its standby has replaced.
-var errFormerSite = errors.New("a promoted standby has replaced it; to use it again, restart the program")
+var errFormerSite = errors.New("a promoted standby has replaced it; if its address is right, see \"Return to the old data\" in docs/standby.md")
 
 // sameCluster compares two identities. The empty one matches any.
 func sameCluster(a, b string) bool { return a == "" || b == "" || a == b }

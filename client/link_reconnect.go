@@ -143,6 +143,7 @@ func (l *link) connectTimeout() time.Duration {
 func (l *link) attach(c *conn) bool {
 	l.limits.Store(&c.limits)
 	l.draining.Store(false)
+	l.hasStandby.Store(c.site != 0) // until a heartbeat tells
 	l.onConnected()
 	var refused []*call
 	l.mu.Lock()

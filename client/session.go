@@ -110,12 +110,13 @@ type Session struct {
 	// mu guards the fields below, and the lease state of the session's deliveries.
 	mu             sync.Mutex
 	err            error
-	closing        bool      // Close was called, so any end of the session is reported as ErrClosed
-	beating        *call     // the unanswered heartbeat
-	mayBeat        time.Time // from then on, the next heartbeat is sent along with those of other sessions
-	mustBeat       time.Time // when the next heartbeat is due
-	aliveAt        time.Time // when the latest answered heartbeat was sent, or the broker was last known to be down
-	disconnectedAt time.Time // when the connection was lost; zero again once a later heartbeat is answered
+	closing        bool          // Close was called, so any end of the session is reported as ErrClosed
+	beating        *call         // the unanswered heartbeat
+	mayBeat        time.Time     // from then on, the next heartbeat is sent along with those of other sessions
+	mustBeat       time.Time     // when the next heartbeat is due
+	aliveAt        time.Time     // when the latest answered heartbeat was sent, or the broker was last known to be down
+	moveGrace      time.Duration // is added to the timeout that began at aliveAt; see noteMove
+	disconnectedAt time.Time     // when the connection was lost; zero again once a later heartbeat is answered
 	clock          leaseClock
 	groupVersion   uint64
 	leasesLost     uint32
@@ -304,7 +305,7 @@ func (s *Session) AliveUntil() time.Time {
 
 // aliveUntil is AliveUntil for a caller that holds mu.
 func (s *Session) aliveUntil() time.Time {
-	until := s.aliveAt.Add(s.timeout - max(200*time.Millisecond, s.timeout/10))
+	until := s.aliveAt.Add(s.moveGrace + s.timeout - max(200*time.Millisecond, s.timeout/10))
 	if cut := s.graceDeadline(); !cut.IsZero() && cut.Before(until) {
 		return cut
 	}
@@ -316,7 +317,7 @@ func (s *Session) aliveUntil() time.Time {
 func (s *Session) ExpiresAt() time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	end := s.aliveAt.Add(s.timeout)
+	end := s.aliveAt.Add(s.moveGrace + s.timeout)
 	if graceEnd := s.disconnectedAt.Add(s.grace); !s.disconnectedAt.IsZero() && graceEnd.Before(end) {
 		return graceEnd
 	}

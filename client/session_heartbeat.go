@@ -128,13 +128,15 @@ func (s *Session) heartbeatOver(x *call, err error) {
 	sentAt, answer := x.sentAt, x.answer.(*protocol.HeartbeatAnswer)
 	s.client.link.free(x)
 	if err != nil {
+		s.noteMove(err)
 		s.endIfLost(err)
 		return
 	}
+	s.client.link.hasStandby.Store(answer.HasStandby)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if sentAt.After(s.aliveAt) {
-		s.aliveAt = sentAt
+		s.aliveAt, s.moveGrace = sentAt, 0
 	}
 	if sentAt.After(s.disconnectedAt) {
 		s.disconnectedAt = time.Time{}

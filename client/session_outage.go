@@ -17,6 +17,7 @@ import (
 //
 // A cluster is never known to be down, because another node may take over. With a cluster, or with a list of addresses,
 // ContinueWhileDown therefore means StopInOutage. It also does behind a proxy; see Options.BehindProxy.
+// A single broker that has a standby is known to be down only after it has announced its shutdown.
 type OutageRule uint8
 
 const (
@@ -53,12 +54,13 @@ func signOf(err error) outageSign {
 
 // route is what a client knows of its way to the broker.
 type route struct {
-	failsOver   bool // another node may take over
+	failsOver   bool // another node or site may take over
 	behindProxy bool // the user has stated a proxy, or the latest connection has revealed one
 }
 
 func (l *link) route() route {
-	return route{l.failsOver(), l.opts.BehindProxy || l.limits.Load().proxied}
+	replaceable := l.hasStandby.Load() && !l.draining.Load()
+	return route{l.failsOver() || replaceable, l.opts.BehindProxy || l.limits.Load().proxied}
 }
 
 // provesDown reports whether a session with the given rule may conclude from a sign that no broker can deliver its jobs
@@ -140,6 +142,19 @@ func (s *Session) brokerDown(at time.Time, downtime time.Duration) {
 		s.disconnectedAt = time.Time{} // a restarted broker does not know of the lost connection
 	}
 	s.downtimeNs.Add(int64(downtime))
+}
+
+// noteMove extends the session if the refusal of a heartbeat promises that the next site will wait longer for it.
+func (s *Session) noteMove(refusal error) {
+	e, ok := errors.AsType[*StatusError](refusal)
+	if !ok || e.Status != protocol.Draining || e.Detail == 0 {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if time.Now().Before(s.aliveUntil()) {
+		s.moveGrace = time.Duration(e.Detail) * time.Millisecond
+	}
 }
 
 // downtime returns how long the broker has been known to be down since the session began. Leases do not run during that

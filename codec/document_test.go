@@ -68,6 +68,7 @@ var documented = []struct {
 	{name: "LEASE_KEYS, type 88", value: LeaseKeys{}},
 	{name: "FORGET, type 96", value: Forget{}},
 	{name: "ANSWERED, type 97", value: Answered{}},
+	{name: "SITE, type 120; row 120, SITE", value: Site{}},
 	{name: "UNIQUE_RULE, type 125; row 125, UNIQUE_RULE", value: UniqueRule{}},
 	{name: "RESULT, type 110", value: Result{}},
 	{name: "TIMED_RESULT, type 111", value: TimedResult{}},

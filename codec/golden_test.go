@@ -204,6 +204,9 @@ func vectors() []vector {
 		stateVector("WALL_CLOCK", &WallClock{AheadMs: 0x0102030405060708, Boot: [16]byte{0xf0, 15: 0xff}, BootMs: 0x1112131415161718}),
 		stateVector("FORGET", &Forget{Chunks: 0x01020304}),
 		stateVector("ANSWERED", &Answered{Producer: 0x0102030405060708, Sequence: 0x1112131415161718}),
+		stateVector("SITE", &Site{
+			Number: 1, Successor: 2, Final: 3, Claim: 4, GraceEndMs: 5, Standbys: []SiteStandby{{6, 7, 8}}, Told: []uint64{6},
+		}),
 		stateVector("UNIQUE_RULE", &UniqueRule{Topic: 1, Removed: true, Until: 2, ForMs: 3, Tag: []byte("mail")}),
 		stateVector("ATTEMPTS", &Attempts{
 			End: AttemptFailed, Print: 0x0102030405060708, Session: 0x1112131415161718, Consumer: []byte("host-3"), Error: []byte("no route"),

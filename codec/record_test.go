@@ -22,6 +22,7 @@ var recordTypes = [...]Type{
 	TypeEpoch, TypeSegmentEnd, TypeCleanStop, TypeClock, TypeMessage, TypeCopy, TypeTopic, TypeGroup, TypeSubscribe,
 	TypeTracedAttempts, TypeTracedHistory, TypeResult, TypeTimedResult, TypeResultCopy, TypeStep, TypeStepsEnd, TypeStepsExpire,
 	TypeGrant, TypeSettle, TypeChange, TypeExpire, TypeUnreadable, TypeSessionStart, TypeSessionEnd, TypeDelayed, TypeFire, TypeRecall, TypeRetain, TypeWallClock, TypeForget, TypeGroupRules, TypeTopicRules, TypeAttempts, TypeHistory, TypeCheckpoint, TypeRetry, TypeRetryNow, TypeDiscard, TypePublished, TypeKeep,
+	TypeSite,
 	TypeUniqueRule, TypeAbandon, TypeAnswered, TypeTooLate,
 }
 

@@ -49,6 +49,8 @@ func NewStateRecord(t Type) StateRecord {
 	switch t {
 	case TypeFormat:
 		return new(Format)
+	case TypeSite:
+		return new(Site)
 	case TypeBackup:
 		return new(Backup)
 	case TypeTopic:

@@ -109,6 +109,9 @@ func (r *Registry) startGraces(c *Conn, limit int, endMs func(*Live) int64) {
 // later than seenMs, so that a heartbeat which arrives before Expire always changes the last sign of life.
 func (l *Live) deadlineMs(seenMs int64) int64 {
 	at := seenMs + max(l.timeoutMs-l.silentSlowMs(), 1)
+	if fromMs := l.timeoutFromMs.Load(); fromMs > seenMs {
+		at = fromMs + l.timeoutMs
+	}
 	if ends := l.graceEndMs.Load(); ends != 0 {
 		return min(at, ends)
 	}

@@ -44,6 +44,7 @@ type Live struct {
 	beatMs                atomic.Int64 // lease clock of the latest heartbeat plus 1; 0 if none since startup
 	intervalMs, timeoutMs int64        // the values that REGISTER returned to the client
 	pace                  pace
+	timeoutFromMs         atomic.Int64 // lease clock before which the timeout does not begin; see Registry.DelayTimeouts
 
 	// These fields detect stalled sessions (see progress.go).
 	// noProgressMs is 1 plus the time without progress in the latest heartbeat, or 0 if the session held no messages.

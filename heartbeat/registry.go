@@ -361,6 +361,15 @@ func (r *Registry) Serve(nowMs int64) {
 	}
 }
 
+// DelayTimeouts lets the timeout of no live session begin before the lease clock fromMs. Close graces are not delayed.
+func (r *Registry) DelayTimeouts(fromMs int64) {
+	for _, id := range r.LiveOf(0) {
+		if l, ok := r.Live(id); ok {
+			l.timeoutFromMs.Store(fromMs)
+		}
+	}
+}
+
 func (r *Registry) startTimer(l *Live, seenMs int64) {
 	r.schedule(l, seenMs+l.timeoutMs)
 }

@@ -883,14 +883,18 @@ func (m *HeartbeatAnswer) Append(dst []byte) []byte {
 	dst = appendU64(dst, m.Timestamp)
 	dst = appendU32(dst, m.LeasesLost)
 	dst = appendBool(dst, m.Draining)
-	if m.StalledMs == 0 && m.LeaseClockMs == 0 {
+	if m.StalledMs == 0 && m.LeaseClockMs == 0 && !m.HasStandby {
 		return dst
 	}
 	dst = appendU32(dst, m.StalledMs)
-	if m.LeaseClockMs == 0 {
+	if m.LeaseClockMs == 0 && !m.HasStandby {
 		return dst
 	}
 	dst = appendU64(dst, m.LeaseClockMs)
+	if !m.HasStandby {
+		return dst
+	}
+	dst = appendBool(dst, m.HasStandby)
 	return dst
 }
 
@@ -913,8 +917,16 @@ func (m *HeartbeatAnswer) Decode(b []byte) error {
 		m.LeaseClockMs = 0
 	} else {
 		m.LeaseClockMs = r.u64("lease clock ms")
-		if m.LeaseClockMs == 0 {
+		if m.LeaseClockMs == 0 && len(r.b) == 0 {
 			r.fail(Invalid, "lease clock ms", 0, "is present but zero")
+		}
+	}
+	if len(r.b) == 0 {
+		m.HasStandby = false
+	} else {
+		m.HasStandby = r.bool("has standby")
+		if !m.HasStandby {
+			r.fail(Invalid, "has standby", 0, "is present but false")
 		}
 	}
 	return r.done()
@@ -3861,6 +3873,44 @@ func (m *ResumeJobRequest) Decode(b []byte) error {
 	m.Offset = r.u64("offset")
 	copy(m.MessageID[:], r.take("message id", 16))
 	r.text("from step", MaxFieldBytes, &m.FromStep)
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
+func (m *RetireSiteAnswer) Append(dst []byte) []byte {
+	dst = appendU32(dst, m.Site)
+	dst = appendU32(dst, m.Successor)
+	dst = appendU64(dst, m.Final)
+	dst = appendU64(dst, m.Claim)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *RetireSiteAnswer) Decode(b []byte) error {
+	r := reader{b: b, body: "RETIRE_SITE answer"}
+	m.Site = r.u32("site")
+	m.Successor = r.u32("successor")
+	m.Final = r.u64("final")
+	m.Claim = r.u64("claim")
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
+func (m *RetireSiteRequest) Append(dst []byte) []byte {
+	dst = appendU32(dst, m.Site)
+	dst = appendU64(dst, m.Final)
+	dst = appendU64(dst, m.Claim)
+	dst = appendShort(dst, m.Proof)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *RetireSiteRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "RETIRE_SITE request"}
+	m.Site = r.u32("site")
+	m.Final = r.u64("final")
+	m.Claim = r.u64("claim")
+	r.text("proof", MaxFieldBytes, &m.Proof)
 	return r.done()
 }
 

@@ -203,6 +203,9 @@ const (
 	// FollowLogAnswer.Moved.
 	FeatureSites uint64 = 1 << 18
 
+	// FeatureStandbys: the answer to HEARTBEAT may end with HeartbeatAnswer.HasStandby.
+	FeatureStandbys uint64 = 1 << 43
+
 	// FeatureRuns: the answer to POP may end with PopAnswer.Members, and an ACK may abbreviate their receipts. It is not
 	// part of Features, because a program that reads only PopAnswer.Rows would miss messages.
 	FeatureRuns uint64 = 1 << 29
@@ -214,7 +217,7 @@ const (
 		FeatureExpiringTopics |
 		FeatureHistories | FeatureListedTags |
 		FeatureStalledHandlers | FeatureEndings | FeatureLeaseClock |
-		FeaturePriorities | FeatureSites |
+		FeaturePriorities | FeatureSites | FeatureStandbys |
 		FeatureHoldups | FeatureMemoryHold | FeatureDiskHold | FeatureHoldupReasons | FeatureFair | FeatureTasks |
 		FeatureSupersede | FeatureAnswered | FeatureReplace | FeatureDelayedKeys | FeatureListIDs |
 		FeatureResults | FeatureStoresResults | FeatureWaitDetails |

@@ -44,7 +44,7 @@ type HelloAnswer struct {
 	// port, a proxy lies between them. It needs FeatureWills.
 	ClientPort uint16
 
-	// Site grows when a standby retires its source. Of two brokers with the same BrokerID, the one with the lower Site
+	// Site grows when a standby is promoted. Of two brokers with the same BrokerID, the one with the lower Site
 	// has been replaced. 0 means that the broker cannot tell. It needs FeatureSites.
 	Site uint32
 
@@ -127,7 +127,8 @@ type HeartbeatRequest struct {
 
 // HeartbeatAnswer is the body of a heartbeat's answer with the status OK.
 //
-//wire:layout "HEARTBEAT answer" GroupVersion Timestamp LeasesLost Draining StalledMs:placeholder LeaseClockMs:optional
+//wire:layout "HEARTBEAT answer" GroupVersion Timestamp LeasesLost Draining StalledMs:placeholder LeaseClockMs:placeholder
+//wire:layout HasStandby:optional
 type HeartbeatAnswer struct {
 	GroupVersion uint64
 	LeasesLost   uint32 // leases of this session that have expired since it began or the broker started
@@ -139,6 +140,8 @@ type HeartbeatAnswer struct {
 	// LeaseClockMs is the broker's lease clock when it read the request, or up to LeaseClockErrorMs less. 0 means that it
 	// is unknown. It is sent only with FeatureLeaseClock, and is comparable only within one connection.
 	LeaseClockMs uint64
+	// HasStandby says that another site may take over while this broker is down. It is sent only with FeatureStandbys.
+	HasStandby bool
 }
 
 // LeaseClockErrorMs is how far HeartbeatAnswer.LeaseClockMs can be behind the lease clock.

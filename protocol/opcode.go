@@ -106,10 +106,11 @@ const (
 	OpOpenWill Opcode = 0x7d
 	OpWill     Opcode = 0x7e
 
-	OpFollowLog Opcode = 0x50
-	OpHandOver  Opcode = 0x51 // reserved; the broker answers UNSUPPORTED
-	OpMove      Opcode = 0x52
-	OpReadLog   Opcode = 0x53
+	OpFollowLog  Opcode = 0x50
+	OpHandOver   Opcode = 0x51 // reserved; the broker answers UNSUPPORTED
+	OpMove       Opcode = 0x52
+	OpReadLog    Opcode = 0x53
+	OpRetireSite Opcode = 0x55
 
 	OpNoteBroadcast Opcode = 0x54
 

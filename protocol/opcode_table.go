@@ -133,10 +133,11 @@ var opcodeTable = [256]opcodeRow{
 	OpOpenWill: {name: "OPEN_WILL", traits: unthrottled},
 	OpWill:     {name: "WILL", traits: unthrottled},
 
-	OpFollowLog: {name: "FOLLOW_LOG", traits: repeatable | lookup | dataAnswer | aliasesFrame},
-	OpHandOver:  {name: "HAND_OVER", traits: reserved},
-	OpMove:      {name: "MOVE", traits: lookup, action: "broker move"},
-	OpReadLog:   {name: "READ_LOG", traits: repeatable | lookup | dataAnswer | aliasesFrame},
+	OpFollowLog:  {name: "FOLLOW_LOG", traits: repeatable | lookup | dataAnswer | aliasesFrame},
+	OpHandOver:   {name: "HAND_OVER", traits: reserved},
+	OpRetireSite: {name: "RETIRE_SITE", traits: repeatable | lookup},
+	OpMove:       {name: "MOVE", traits: lookup, action: "broker move"},
+	OpReadLog:    {name: "READ_LOG", traits: repeatable | lookup | dataAnswer | aliasesFrame},
 
 	OpSessionEnded:    {name: "SESSION_ENDED"},
 	OpDrain:           {name: "DRAIN"},

@@ -42,7 +42,7 @@ func bodies() []Body {
 		&OpenWillRequest{}, &WillRequest{},
 		&ListActionsRequest{}, &ListActionsAnswer{},
 		&BeginBackupRequest{}, &BeginBackupAnswer{}, &ReadBackupRequest{}, &ReadBackupAnswer{}, &EndBackupRequest{},
-		&FollowLogRequest{}, &FollowLogAnswer{}, &MoveRequest{}, &ReadLogRequest{}, &ReadLogAnswer{},
+		&FollowLogRequest{}, &FollowLogAnswer{}, &MoveRequest{}, &RetireSiteRequest{}, &RetireSiteAnswer{}, &ReadLogRequest{}, &ReadLogAnswer{},
 		&ProgressRequest{}, &PutTopicRequest{}, &ListTopicRulesAnswer{}, &PutUniqueRulesRequest{}, &ListUniqueRulesAnswer{},
 		&LoginRequest{}, &LoginAnswer{}, &PutUserRequest{}, &ListUsersAnswer{},
 	}

@@ -92,6 +92,7 @@ var featureNames = map[uint64]string{
 	FeatureWills:           "WILLS",
 	FeatureShard:           "SHARD",
 	FeatureLeaving:         "LEAVING",
+	FeatureStandbys:        "STANDBYS",
 	FeatureSites:           "SITES",
 	FeatureDirectWills:     "DIRECT_WILLS",
 	FeatureHoldups:         "HOLDUPS",

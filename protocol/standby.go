@@ -36,7 +36,7 @@ type FollowLogAnswer struct {
 //wire:layout "MOVE request" Cancel Force
 type MoveRequest struct {
 	Cancel bool // call the move off, when no standby takes its copy for complete any more
-	Force  bool // with Cancel: do not wait for the standbys
+	Force  bool // with Cancel: do not wait for the standbys, and serve even after a promotion
 }
 
 // Validate checks that Force comes only with Cancel.
@@ -45,6 +45,26 @@ func (m *MoveRequest) Validate() error {
 		return invalid(0, "only the cancellation of a move can be forced")
 	}
 	return nil
+}
+
+// RetireSiteRequest tells a broker or a cluster that its standby replaces it. It needs no login.
+//
+//wire:layout "RETIRE_SITE request" Site Final Claim Proof
+type RetireSiteRequest struct {
+	Site  uint32 // HelloAnswer.Site of the promoted broker; 0 during the promotion after a move
+	Final uint64 // if Site is 0, the FollowLogAnswer.Final that the standby has reached
+	Claim uint64 // if Site is 0, a random number that names the promotion; 0 changes nothing
+	Proof string // an HMAC of the other fields, with the receipt key
+}
+
+// RetireSiteAnswer describes the site after the request.
+//
+//wire:layout "RETIRE_SITE answer" Site Successor Final Claim
+type RetireSiteAnswer struct {
+	Site      uint32 // as HelloAnswer.Site
+	Successor uint32 // not 0 if a standby has replaced the site
+	Final     uint64 // as FollowLogAnswer.Final
+	Claim     uint64 // of the promotion that has completed the move, or 0
 }
 
 // ReadLogRequest asks for bytes of a segment file, with which a standby repairs its copy.

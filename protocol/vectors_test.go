@@ -297,6 +297,7 @@ func vectors() []vector {
 		answer("HEARTBEAT", OpHeartbeat, &HeartbeatAnswer{GroupVersion: 13, LeasesLost: 1, Draining: true, Timestamp: 0x1122334455667788}),
 		answer("HEARTBEAT", OpHeartbeat, &HeartbeatAnswer{GroupVersion: 13, StalledMs: 600_000}).of("STALLED_HANDLERS"),
 		answer("HEARTBEAT", OpHeartbeat, &HeartbeatAnswer{GroupVersion: 13, LeaseClockMs: 86_400_000}).of("LEASE_CLOCK"),
+		answer("HEARTBEAT", OpHeartbeat, &HeartbeatAnswer{GroupVersion: 13, HasStandby: true}).of("STANDBYS"),
 		request("REPORT_STALLED", OpReportStalled, &ReportStalledRequest{
 			Session: session, Jobs: []StalledJob{{Token: 5<<32 | 17, Queue: 5, Offset: 41, IdleMs: 601_500}},
 		}),
@@ -751,6 +752,8 @@ func vectors() []vector {
 		answer("READ_LOG", OpReadLog, &ReadLogAnswer{First: 64, Identity: "leasemq-0123456789abcdef", Data: []byte("records")}),
 		request("MOVE", OpMove, &MoveRequest{Cancel: true, Force: true}),
 		answer("MOVE", OpMove, nil),
+		request("RETIRE_SITE", OpRetireSite, &RetireSiteRequest{Final: 4096, Claim: 77, Proof: "0123456789abcdef0123456789abcdef"}),
+		answer("RETIRE_SITE", OpRetireSite, &RetireSiteAnswer{Site: 1_766_570_000, Successor: 1_766_570_001, Final: 4096, Claim: 77}),
 		request("END_BACKUP", OpEndBackup, &EndBackupRequest{Backup: 7, Complete: true}),
 		answer("END_BACKUP", OpEndBackup, nil),
 		request("STATS", OpStats, nil),

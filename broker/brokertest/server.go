@@ -105,6 +105,9 @@ func (s *Server) CutAll() {
 	}
 }
 
+// Drain announces a graceful shutdown to the clients, as a broker does at SIGTERM.
+func (s *Server) Drain() { s.post(s.loop.Drain) }
+
 // Close breaks every connection and refuses new ones. It returns when the engine has handled the closes and every
 // goroutine has ended.
 func (s *Server) Close() {

@@ -179,6 +179,7 @@ func (a *app) runBroker(ctx context.Context, s *brokerSettings, read func(contex
 	r := &running{
 		started: s, settings: s, read: read, hangups: hangups, lines: lines, certificates: certificates, http: http,
 	}
+	defer a.retireOldSite(ctx, f.data, own, logger)()
 	if f.cluster.enabled() {
 		node.Broker = options
 		err = r.runNode(ctx, node, own, page)

@@ -31,28 +31,27 @@ order, once the clients have reached the new site. See docs/standby.md.
 
 Clients that are refused connect again, and thus find the new site when its address is in DNS.
 
+The command fails if a standby of the last hour does not follow, because that standby would miss the
+last changes. If you will not promote that one, add --force.
+
 --cancel calls the move off. The standby must be running, so that it can withdraw its claim to be
-complete. If the standby is lost, add --force. Never force it after a promotion, or both sites will
-deliver the same jobs.`,
+complete. If the standby is lost, add --force.
+
+After a promotion, or on a broker that has not moved, --cancel --force makes this site the current
+one, which all clients accept. Stop the promoted site first, or both will deliver the same jobs.`,
 		Example: `  leasemq broker move
   leasemq broker move --cancel`,
 		Args: noArguments,
-	}
-	c.PreRunE = func(*cobra.Command, []string) error {
-		if r.Force && !r.Cancel {
-			return usageError{errors.New("--force needs --cancel")}
-		}
-		return nil
 	}
 	c.RunE = a.connects(func(ctx context.Context, b *client.Client, _ []string) error {
 		if r.Cancel {
 			return a.cancelMove(ctx, b, r)
 		}
-		return a.move(ctx, b, wait)
+		return a.move(ctx, b, wait, r.Force)
 	})
 	durationVar(c.Flags(), &wait, "wait", 10*time.Minute, "how long to wait for the standby")
 	c.Flags().BoolVar(&r.Cancel, "cancel", false, "call the move off, and accept changes again")
-	c.Flags().BoolVar(&r.Force, "force", false, "with --cancel: do not wait for the standby")
+	c.Flags().BoolVar(&r.Force, "force", false, "do not wait for a standby that is absent")
 	c.MarkFlagsMutuallyExclusive("wait", "cancel")
 	return c
 }
@@ -89,8 +88,13 @@ func sendMove(ctx context.Context, c *client.Client, r protocol.MoveRequest) err
 	}
 }
 
-func (a *app) move(ctx context.Context, c *client.Client, wait time.Duration) error {
+func (a *app) move(ctx context.Context, c *client.Client, wait time.Duration, force bool) error {
 	const advice = "run this command again, or call the move off with --cancel"
+	if !force {
+		if err := a.checkAllStandbysFollow(ctx, c); err != nil {
+			return err
+		}
+	}
 	began := time.Now()
 	err := a.askToMove(ctx, c, protocol.MoveRequest{})
 	switch {
@@ -99,7 +103,7 @@ func (a *app) move(ctx context.Context, c *client.Client, wait time.Duration) er
 	case err != nil:
 		return fmt.Errorf("%w. The broker may refuse all changes: %s", err, advice)
 	}
-	line, err := a.awaitStandbys(ctx, c, began, wait)
+	line, err := a.awaitStandbys(ctx, c, began, wait, force)
 	if err == errResumed {
 		return err
 	} else if err != nil {
@@ -111,9 +115,46 @@ func (a *app) move(ctx context.Context, c *client.Client, wait time.Duration) er
 	})
 }
 
+// reconnectPatience is how long a standby may take to reach a leader that another standby has already reached.
+const reconnectPatience = 2 * time.Second
+
+// checkAllStandbysFollow returns an error if a move would leave a standby behind. The broker itself refuses a move that no
+// standby follows.
+func (a *app) checkAllStandbysFollow(ctx context.Context, c *client.Client) error {
+	for began := time.Now(); ; {
+		stats, err := a.statsByName(ctx, c)
+		known, current := stats["standbys"], stats["standbys_current"]
+		if err != nil || current == 0 || current >= known || stats["moved"] != 0 {
+			return err
+		} else if time.Since(began) >= reconnectPatience {
+			return fmt.Errorf("%w: %w", errNothingDone, leftBehind(known-current))
+		}
+		select {
+		case <-time.After(drainPollInterval):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+func leftBehind(standbys uint64) error {
+	return fmt.Errorf("%s of the last hour would miss the last changes: start it and repair its link, "+
+		"or add --force if you will promote another", counted(int(standbys), "standby"))
+}
+
+// noteAbsentStandbys says that a deletion frees no space yet, if that is so and the user may know it.
+func (a *app) noteAbsentStandbys(ctx context.Context, c *client.Client) {
+	if stats, _ := a.statsByName(ctx, c); stats["standbys"] > stats["standbys_current"] {
+		a.note("a standby is absent or behind, so the disk space is freed only when it has caught up, or after an hour without it")
+	}
+}
+
 func (a *app) cancelMove(ctx context.Context, c *client.Client, r protocol.MoveRequest) error {
 	err := a.askToMove(ctx, c, r)
 	if errors.Is(err, errNothingDone) {
+		if stats, _ := a.statsByName(ctx, c); stats["replaced"] != 0 {
+			return fmt.Errorf(`%w. To give up what the new site has stored, see "Return to the old data" in docs/standby.md`, err)
+		}
 		return fmt.Errorf("%w. Start the standby, and try again. If it is lost and was never promoted, add --force", err)
 	} else if err == nil {
 		a.note("the broker accepts changes")
@@ -123,15 +164,18 @@ func (a *app) cancelMove(ctx context.Context, c *client.Client, r protocol.MoveR
 
 var errResumed = errors.New("another operator has called the move off")
 
-// awaitStandbys waits until every standby that keeps up has all changes. It gives up if the broker or all standbys are
-// silent for longer than standbyPatience.
-func (a *app) awaitStandbys(ctx context.Context, c *client.Client, began time.Time, wait time.Duration) (line handOverLine, _ error) {
+// awaitStandbys waits until every standby has all changes, or with force every one that keeps up. It gives up if the
+// broker or a standby is silent for longer than standbyPatience.
+func (a *app) awaitStandbys(ctx context.Context, c *client.Client, began time.Time, wait time.Duration, force bool,
+) (line handOverLine, _ error) {
 	for noted, heard := began, time.Now(); ; {
 		stats, err := a.statsByName(ctx, c)
 		switch complete := stats["standbys_complete"]; {
 		case err != nil:
 		case stats["handed_over"] == 0:
 			return line, errResumed
+		case complete > 0 && complete >= stats["standbys_current"] && complete < stats["standbys"] && !force:
+			err = leftBehind(stats["standbys"] - complete)
 		case complete > 0 && complete >= stats["standbys_current"]:
 			if others := stats["standbys"] - complete; others > 0 {
 				a.note("leasemq: warning: the data is incomplete on %s; promote one whose log says that its copy is complete",

@@ -16,7 +16,7 @@ func TestMoveWithoutAnAnswerSaysThatTheBrokerMayRefuseChanges(t *testing.T) {
 		defer c.Close()
 		b.crash()
 		a := &app{timeout: time.Second}
-		if err := a.move(t.Context(), c, time.Minute); err == nil || !strings.Contains(err.Error(), "may refuse all changes") {
+		if err := a.move(t.Context(), c, time.Minute, true); err == nil || !strings.Contains(err.Error(), "may refuse all changes") {
 			t.Errorf("the move returned %v", err)
 		}
 	})

@@ -93,9 +93,9 @@ func TestStandbyDrillAndPlannedMove(t *testing.T) {
 	commandLine(t, b, "send --topic orders second")
 	fails(t, exitUsage, "use 'leasemq broker move'", "broker", "drain", "--to-standby", "--addr", b.Addr)
 	wantAll(t, succeeds(t, "", "broker", "move", "--addr", b.Addr).stdout, "complete on 1 standby")
-	noError(t, b.Kill())
 	stop()
 	wantAll(t, succeeds(t, "", "standby", "promote", "--config", config, "--yes").stderr, "The copy is complete")
+	fails(t, exitError, "a promoted standby has replaced", "broker", "move", "--cancel", "--addr", b.Addr)
 	fails(t, exitError, "If it has been promoted", "standby", "promote", "--config", config, "--yes")
 	wantAll(t, commandLine(t, startBroker(t, dir, ""), "pop --topic orders --group g --until-empty").stdout, "first", "second")
 }
@@ -117,10 +117,13 @@ func TestStandbyFollowsAClusterThroughTheKillOfEachLeader(t *testing.T) {
 		nodes[name].awaitHTTP(t, "/readyz", http.StatusOK, "ready")
 	}
 	wantAll(t, succeeds(t, "", "broker", "move", "--addr", nodes.addrs()).stdout, "complete on 1 standby")
+	leader := nodes.leader(t, 0)
 	for _, n := range nodes {
 		noError(t, n.Kill())
 	}
 	stop()
+	succeeds(t, "", "cluster", "force", "--data", leader.dir, "--addr", nodes.addrs(), "--yes")
+	wantAll(t, commandLine(t, startBroker(t, leader.dir, ""), "stats").stdout, "handed_over") // only --cancel ends the move
 	succeeds(t, "", "log", "verify", "--data", dir)
 	succeeds(t, "", "standby", "promote", "--config", config, "--yes")
 	wantAll(t, commandLine(t, startBroker(t, dir, ""), "pop --topic orders --group g --until-empty").stdout, sent...)

@@ -94,11 +94,13 @@ func TestMovesOfAClusterLoseNothingWhateverItsNodesDo(t *testing.T) {
 			}
 			awaitLeader := func() { saysEventually(t, exitOK, "moved", "stats", "--addr", nodes.addrs()) }
 			disturb()
+			says := "The copy "
 			if random.IntN(2) == 0 {
 				awaitLeader()
+				says = "The copy is complete. "
 			}
 			stopStandby()
-			wantAll(t, succeeds(t, "", "standby", "promote", "--config", config, "--yes").stderr, "The copy is complete. ")
+			wantAll(t, succeeds(t, "", "standby", "promote", "--config", config, "--yes").stderr, says)
 			b := startBroker(t, dir, newAddr)
 			promoted.Store(true)
 			disturb()
@@ -146,10 +148,10 @@ func TestStandbyAndSourceOfTheLastReleaseWorkWithThisOne(t *testing.T) {
 	current, err := os.Executable()
 	noError(t, err)
 	for name, programs := range map[string]struct{ source, standby, mover, promoted string }{
-		"old standby":             {current, old, current, old},
-		"old standby, new broker": {current, old, old, current},
-		"old source":              {old, current, current, current},
-		"rollback":                {current, current, old, old},
+		"old source":             {old, current, current, current},
+		"old source and standby": {old, old, old, current},
+		"rollback":               {old, current, old, old},
+		"old command":            {current, current, old, current},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := startProgram(t, programs.source, testdir.New(t), "")
@@ -164,11 +166,12 @@ func TestStandbyAndSourceOfTheLastReleaseWorkWithThisOne(t *testing.T) {
 				}
 			}
 			wantAll(t, runRelease(t, programs.mover, b.Addr, "broker move"), "complete on 1 standby")
-			noError(t, b.Kill())
 			stop()
 			out, err := exec.Command(programs.standby, "standby", "promote", "--config", config, "--yes").CombinedOutput()
 			noError(t, err)
-			wantAll(t, string(out), "The copy is complete")
+			if confirmed := programs.source == programs.standby; strings.Contains(string(out), "The copy is complete") != confirmed {
+				t.Errorf("promote says: %s", out)
+			}
 			promoted := startProgram(t, programs.promoted, dir, "")
 			for _, command := range []string{"send --topic orders third", "group list", "export"} {
 				runRelease(t, old, promoted.Addr, command)

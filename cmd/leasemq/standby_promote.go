@@ -1,15 +1,23 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
+	"net"
 	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/cluster/standby"
 )
@@ -17,8 +25,8 @@ import (
 // promotionLine is the JSON result of a promotion.
 type promotionLine struct {
 	Data       string          `json:"data"`
-	Complete   bool            `json:"complete"` // the source had handed over, and the copy has all its changes
-	Moved      bool            `json:"moved"`    // it is complete after "broker move", so no restart of the source can have changed that
+	Complete   bool            `json:"complete"` // the source has confirmed that the copy has all its changes
+	Moved      bool            `json:"moved"`    // the same as Complete
 	Damage     []standby.Fault `json:"damage,omitempty"`
 	CompleteAt time.Time       `json:"complete_at"` // the copy has all that the source had flushed by this time
 }
@@ -32,20 +40,18 @@ func (a *app) standbyPromote() *cobra.Command {
 		Long: `Turns the directory of a stopped standby into the data directory of a single broker, and says what
 may have been lost or is damaged. The directory cannot follow its source again.
 
-Unless the copy is complete after 'leasemq broker move', the command refuses while a broker answers
-at the addresses that the standby has followed, or at the flag --addr. Silence does not prove that
-the source has stopped: only you can keep the old site from returning. The command asks for
-confirmation, and needs --yes if there is no terminal.
+Unless the source has moved with 'leasemq broker move', the command refuses while a broker answers
+at the addresses that the standby has followed, or at the flag --addr. It asks for confirmation, and
+needs --yes if there is no terminal.
 
-With --retire-source, a client that has reached the new broker refuses the old site until the client
-restarts. Pass it if the old site is lost, but not if you may call the promotion off. A complete
-'leasemq broker move' implies it.
+The new broker keeps telling those addresses that it has replaced the source. If the old site returns,
+it refuses all changes as soon as it can be reached. Clients that have used the new site avoid it.
 
 For a drill, pass a copy of the directory and --new-identity. The source may then keep running, and
 its clients take the new broker for another one.
 
 The command reads its settings as 'leasemq standby' does.`,
-		Example: `  leasemq standby promote --config /etc/leasemq/standby.yaml --retire-source
+		Example: `  leasemq standby promote --config /etc/leasemq/standby.yaml
   leasemq standby promote --data drill --new-identity`,
 		Args: noArguments,
 	}
@@ -53,8 +59,6 @@ The command reads its settings as 'leasemq standby' does.`,
 	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
 	c.Flags().BoolVar(&how.NewIdentity, "new-identity", false,
 		"make clients treat the new broker as another cluster, and do not check that the source has stopped")
-	c.Flags().BoolVar(&how.RetireSource, "retire-source", false, "make clients that reach the new broker refuse the old site")
-	c.MarkFlagsMutuallyExclusive("new-identity", "retire-source")
 	standbyConfigFlag(c.Flags())
 	c.RunE = a.does(func(ctx context.Context, _ []string) error {
 		if how.NewIdentity && !c.Flags().Changed("data") { // a drill must not use up the real standby
@@ -90,16 +94,22 @@ func (a *app) promote(ctx context.Context, dir string, yes bool, how standby.Pro
 	if a.addr == "" {
 		a.addr = addrList(s.Source)
 	}
-	complete := s.Final != 0
+	via, err := a.routeToSource()
+	if err != nil {
+		return err
+	}
+	how.Source = a.oldSite(s.Source, via)
+	moved, complete := s.Final != 0 && s.Moved, false
 	advice := "Stop the source first, or both sites will deliver the same jobs. " +
 		"For a drill, promote a copy of the directory with --new-identity"
 	var goneSince time.Time
-	checkSourceIsGone := func() error {
+	checkSourceIsGone := func() (err error) {
 		switch goneSince = time.Now(); {
 		case how.NewIdentity:
 			return nil
-		case complete && s.Moved:
-			return a.checkStillMoved(ctx, s)
+		case moved:
+			complete, err = a.checkStillMoved(ctx, s, via)
+			return err
 		}
 		return a.checkNoLeader(ctx, advice)
 	}
@@ -114,7 +124,7 @@ func (a *app) promote(ctx context.Context, dir string, yes bool, how standby.Pro
 	}
 	if len(found.Faults) > 0 {
 		a.note("%s", describeDamage(found))
-		complete, advice = false, "Start the standby again, and it repairs its copy from there"
+		moved, complete, advice = false, false, "Start the standby again, and it repairs its copy from there"
 		if sourceErr != nil || s.Moved { // the first check has assumed an intact copy
 			sourceErr = checkSourceIsGone()
 		}
@@ -122,7 +132,7 @@ func (a *app) promote(ctx context.Context, dir string, yes bool, how standby.Pro
 	if sourceErr != nil {
 		return sourceErr
 	}
-	a.note("%s", lostByPromotion(s.Mark, found))
+	a.note("%s", lostByPromotion(s.Mark, found, complete))
 	if !yes {
 		if !isTerminal(a.stdin) || !isTerminal(a.stderr) {
 			return fmt.Errorf("%w: without a terminal, confirm with --yes", errNothingDone)
@@ -134,14 +144,19 @@ func (a *app) promote(ctx context.Context, dir string, yes bool, how standby.Pro
 			return err
 		}
 	}
+	if complete {
+		if err := a.confirmMove(ctx, s, via, true); err != nil {
+			return fmt.Errorf("%s is not promoted: %w", escaped(dir), err)
+		}
+	}
 	if err := s.Promote(ctx, goneSince, how); err != nil {
 		return err
 	}
-	line := promotionLine{Data: dir, Complete: complete, Moved: complete && s.Moved, Damage: found.Faults, CompleteAt: s.CompleteAt.UTC()}
+	line := promotionLine{Data: dir, Complete: complete, Moved: complete, Damage: found.Faults, CompleteAt: s.CompleteAt.UTC()}
 	return a.print(line, func(w io.Writer) {
 		fmt.Fprintf(w, "%s is now the data directory of a single broker.\n", escaped(dir))
 		if !how.NewIdentity && !line.Moved {
-			fmt.Fprintln(w, "Make sure that the old site stays stopped.")
+			fmt.Fprintln(w, "Keep the old site stopped. If it returns, it serves until the new broker has reached it.")
 		}
 		if found.PreventsStart() {
 			fmt.Fprintf(w, "It is too damaged to start. Restore a backup, or run: leasemq log repair --data %s\n", escaped(dir))
@@ -151,24 +166,71 @@ func (a *app) promote(ctx context.Context, dir string, yes bool, how standby.Pro
 	})
 }
 
-// stillMovedWait bounds a question to a source that has moved, and may therefore be stopped.
-const stillMovedWait = time.Second
+// stillMovedWait bounds a question to a source that has moved, and may therefore be stopped. It allows for an election.
+const stillMovedWait = 3 * time.Second
 
-// checkStillMoved returns an error if the source answers that an operator has forced it to accept changes again.
-func (a *app) checkStillMoved(ctx context.Context, s *standby.Stopped) error {
+func (a *app) routeToSource() (standby.Route, error) {
 	secured, err := a.tls()
-	if err != nil {
-		return err
+	return standby.Route{Dial: a.dialTCP, TLS: secured}, err
+}
+
+func (a *app) dialTCP(ctx context.Context, addr string) (net.Conn, error) {
+	if a.dialer != nil {
+		return a.dialer(ctx, addr)
 	}
+	return new(net.Dialer).DialContext(ctx, "tcp", addr)
+}
+
+// oldSite describes the source, which the standby has followed at the given addresses.
+func (a *app) oldSite(followed string, via standby.Route) standby.OldSite {
+	addrs := slices.Sorted(strings.SplitSeq(followed+","+string(a.addr), ","))
+	old := standby.OldSite{Addrs: slices.Compact(addrs), TLS: via.TLS != nil, ServerName: a.secure.serverName}
+	if a.secure.cert != "" {
+		old.Cert, _ = filepath.Abs(a.secure.cert) // it fails only without a working directory
+		old.CertKey, _ = filepath.Abs(cmp.Or(a.secure.key, a.secure.cert))
+	}
+	return old
+}
+
+func (a *app) confirmMove(ctx context.Context, s *standby.Stopped, via standby.Route, claim bool) error {
 	asking, cancel := context.WithTimeout(ctx, stillMovedWait)
 	defer cancel()
-	if c, err := client.Dial(asking, string(a.addr), a.clientOptions(secured, a.clientInfo())); err == nil {
+	return s.ConfirmMove(asking, via, strings.Split(string(a.addr), ","), claim)
+}
+
+// checkStillMoved reports whether the source confirms that the copy is complete. It returns an error if the source
+// disproves that.
+func (a *app) checkStillMoved(ctx context.Context, s *standby.Stopped, via standby.Route) (complete bool, err error) {
+	if err := a.confirmMove(ctx, s, via, false); err != standby.ErrUnconfirmed {
+		return err == nil, err
+	}
+	asking, cancel := context.WithTimeout(ctx, time.Second) // a source that answers at all has just done so
+	defer cancel()
+	if c, err := client.Dial(asking, string(a.addr), a.clientOptions(via.TLS, a.clientInfo())); err == nil {
 		defer c.Close()
 		if s.SourceHasResumed(asking, c) {
-			return errors.New("the move was called off by force, and the copy is no longer complete: start the standby again")
+			return false, standby.ErrResumed
 		}
 	}
-	return context.Cause(ctx)
+	return false, context.Cause(ctx)
+}
+
+// retireOldSite tells the former source of a promoted directory that it has been replaced, until stop is called.
+func (a *app) retireOldSite(ctx context.Context, dir string, own *ownClient, logger *slog.Logger) (stop func()) {
+	r := standby.Retirer{Dir: dir, Logger: logger, Dial: a.dialTCP, Site: func() (number uint32, serves bool) {
+		own.ask(func(e *broker.Engine) bool {
+			number, serves = e.Site()
+			return serves
+		})
+		return number, serves
+	}}
+	ctx, cancel := context.WithCancel(ctx)
+	var telling sync.WaitGroup
+	telling.Go(func() { r.Run(ctx) })
+	return func() {
+		cancel()
+		telling.Wait()
+	}
 }
 
 // shownFaults is how many faults of a copy the text lists.
@@ -185,18 +247,18 @@ func describeDamage(found *standby.Examination) string {
 	return text
 }
 
-func lostByPromotion(m standby.Mark, found *standby.Examination) string {
+func lostByPromotion(m standby.Mark, found *standby.Examination, complete bool) string {
 	at := fmt.Sprintf("%s (%s ago)", m.CompleteAt.UTC().Format("2006-01-02 15:04:05.000 UTC"), shownTime(time.Since(m.CompleteAt)))
 	text := "The copy has everything that the source had stored by " + at + ".\n" +
 		"What the source confirmed later may be lost: messages may be missing, and acked jobs may run again."
 	switch {
 	case len(found.Faults) > 0:
 		text = "Apart from the damage, t" + text[1:]
-	case m.Final != 0 && m.Moved:
+	case complete:
 		text = "The copy is complete. The source has moved, and accepts no more changes."
 	case m.Final != 0:
-		text = "The copy is complete: the source had handed over, and still refused all changes at " + at + ".\n" +
-			"Nothing is lost, unless the source restarted or got another leader after that."
+		text = "The copy has everything that the source had stored by " + at + ", when the source refused all changes.\n" +
+			"The source has not confirmed that this still holds. If it has served again, or another standby has, what they confirmed is lost."
 	}
 	if found.UncheckedBytes > 0 {
 		text += "\nThe oldest " + shownBytes(int64(found.UncheckedBytes)) + " of the log were not read again; 'leasemq log verify' does that."

@@ -229,6 +229,7 @@ func (a *app) topicLoss(verb, done, short string, call func(*client.Client, cont
 		if err := call(c, ctx, name); err != nil {
 			return err
 		}
+		a.noteAbsentStandbys(ctx, c)
 		if len(schedules) == 0 {
 			return a.done(done, "topic", name)
 		}

@@ -18,6 +18,9 @@ func (st *State) Hash() Hash {
 	if st.Clocks != nil {
 		h[5] = xxhash.Sum64(st.Clocks.Append(nil))
 	}
+	if st.site != nil {
+		h[5] ^= xxhash.Sum64(st.site.Append(nil))
+	}
 	h[0] ^= st.Schedules.hash()
 	h[2] ^= st.Steps.StateHash()
 	h[5] ^= uint64(st.Format()) ^ st.Backup.AtMs<<8

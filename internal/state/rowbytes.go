@@ -2,13 +2,15 @@ package state
 
 import (
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state/sites"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 // The maximum number of bytes that each item of the state takes in a snapshot.
 var (
 	countersBytes = codec.RowBytes(&codec.StateRow{}) + codec.RowBytes(&codec.WallClock{}) + codec.RowBytes(&codec.Format{}) +
-		codec.RowBytes(&codec.Backup{})
+		codec.RowBytes(&codec.Backup{}) +
+		codec.RowBytes(&codec.Site{Standbys: make([]codec.SiteStandby, sites.MaxStandbys), Told: make([]uint64, sites.MaxStandbys)})
 	topicRowBytes = codec.RowBytes(&codec.TopicRow{Name: make([]byte, protocol.MaxWireNameBytes)}) +
 		codec.RowBytes(&codec.TopicRulesRow{Rules: make([]codec.Rule, len(protocol.TopicRuleTable)+rulesOnlyOnDisk)})
 	queueBytes      = codec.RowBytes(&codec.TopicRow{Queues: make([]codec.QueueRange, 1)}) - codec.RowBytes(&codec.TopicRow{})

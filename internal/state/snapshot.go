@@ -25,6 +25,7 @@ type View struct {
 	state    codec.StateRow
 	format   codec.Format
 	backup   codec.Backup
+	site     *codec.Site
 	clocks   *codec.WallClock
 	users    *access.Rules
 	assigned *assign.View
@@ -43,7 +44,7 @@ func (st *State) Freeze() *View {
 		NextSub: v.leases.NextSub, LastSession: v.sessions.LastSession,
 	}
 	v.format.Version, v.clocks, v.users = st.Format(), st.Clocks, st.Users.Rules()
-	v.assigned, v.backup = st.Assigned.Freeze(), st.Backup
+	v.assigned, v.backup, v.site = st.Assigned.Freeze(), st.Backup, st.site
 	v.schedules, v.steps, v.former = st.Schedules.Copy(), st.Steps.Freeze(), st.former.copy()
 	return v
 }
@@ -75,6 +76,11 @@ func (v *View) Rows(emit Emit) error {
 	}
 	if v.backup.AtMs != 0 {
 		if err := emit(codec.RowBackup, v.backup.Append(nil)); err != nil {
+			return err
+		}
+	}
+	if v.site != nil {
+		if err := emit(codec.RowSite, v.site.Append(nil)); err != nil {
 			return err
 		}
 	}
@@ -156,6 +162,9 @@ func (l *Loader) loadRow(kind codec.RowKind, b []byte) error {
 	case codec.RowWallClock:
 		l.st.Clocks = new(codec.WallClock)
 		return l.st.Clocks.Decode(b)
+	case codec.RowSite:
+		l.st.site = new(codec.Site)
+		return l.st.site.Decode(b)
 	case codec.RowBackup:
 		return l.st.Backup.Decode(b)
 	case codec.RowTopic:

@@ -60,6 +60,7 @@ type State struct {
 	Epoch   uint32
 	Clocks  *codec.WallClock // the newest WALL_CLOCK record, or nil
 	Backup  codec.Backup     // the newest BACKUP record, or zero
+	site    *codec.Site      // the newest SITE record, or nil; it is replaced, never changed
 
 	// Delivered, if not nil, is called for each run of delayed messages to which a FIRE record assigns offsets.
 	Delivered func(h *codec.Header, run *codec.FireRun, entries []codec.FireEntry) error
@@ -159,6 +160,8 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 	switch r := record.(type) {
 	case *codec.Format:
 		return st.setFormat(r)
+	case *codec.Site:
+		st.setSite(r)
 	case *codec.Backup:
 		st.Backup = *r
 	case *codec.Topic:

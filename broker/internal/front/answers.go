@@ -294,7 +294,7 @@ func (l *Loop) decideSome(ops []*leader.Request) (n int) {
 			l.authorizeAgain(o)
 		}
 		if e.HandedOver.Load() && o.Status == protocol.OK {
-			refuseAfterHandOver(o)
+			e.refuseAfterHandOver(o)
 		}
 		if o.Status == protocol.OK {
 			if e.EntriesHandled += 1 + o.Entries(); o.Handler.Alone {

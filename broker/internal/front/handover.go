@@ -13,9 +13,11 @@ var errHandOverRemoved error = &protocol.RequestError{
 
 // refuseAfterHandOver refuses a request that would leave the standby incomplete. It also refuses heartbeats and waits,
 // because sessions and jobs go on at the new site.
-func refuseAfterHandOver(o *leader.Request) {
+func (fr *Front) refuseAfterHandOver(o *leader.Request) {
 	switch code := o.Code; {
 	case code == protocol.OpChangeCluster, code == protocol.OpBeginBackup:
+	case code == protocol.OpHeartbeat && fr.PromisesGrace.Load():
+		o.Refused(node.ErrMovedWithGrace)
 	case code.Writes(), code.UsesSessionCredit():
 		o.Refused(node.ErrHandedOver)
 	}

@@ -114,6 +114,7 @@ func (l *Loop) heartbeat(c *conn, call *request.Call, b []byte) bool {
 	if c.pops.Features&protocol.FeatureLeaseClock != 0 {
 		a.LeaseClockMs = uint64(nowMs)
 	}
+	a.HasStandby = c.pops.Features&protocol.FeatureStandbys != 0 && l.front.HasStandby(mono)
 	out := c.peer.Out()
 	at := len(out)
 	out = protocol.BeginFrame(out, protocol.Header{Opcode: call.Code, Flags: protocol.FlagAnswer, RequestID: call.ID})

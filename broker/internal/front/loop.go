@@ -150,12 +150,13 @@ func (l *Loop) withLeader(do func(*leader.Leader)) {
 }
 
 // Drain begins a graceful shutdown: it pushes DRAIN to the loop's connections and refuses their waiting pops. A node of
-// a cluster pushes nothing, because clients take DRAIN as proof that no other worker can get their messages.
+// a cluster and a site that has moved push nothing, because clients take DRAIN as proof that no other worker can get their
+// messages.
 func (l *Loop) Drain() {
 	e := l.front
 	e.ShuttingDown.Store(true)
 	for c := range l.conns {
-		if e.Options.Cluster {
+		if e.Options.Cluster || e.HandedOver.Load() {
 			break
 		}
 		out := c.peer.Out()

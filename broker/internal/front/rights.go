@@ -46,6 +46,9 @@ func sessionNamedBy(code protocol.Opcode, body []byte) uint64 {
 
 // admit checks the log-in and the ownership of the session, before the request has any effect.
 func (l *Loop) admit(c *conn, code protocol.Opcode, session uint64) (*access.User, protocol.Status, string) {
+	if code == protocol.OpRetireSite { // its handler checks a proof instead
+		return nil, protocol.OK, ""
+	}
 	u, status, message := l.front.authenticate(&c.identity)
 	if u == nil || session == 0 {
 		return u, status, message

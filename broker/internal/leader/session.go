@@ -76,7 +76,8 @@ func registerLogBytes(b []byte) int {
 // only just begun.
 func (ss *sessions) heartbeat(o *request.Request, r *protocol.HeartbeatRequest) {
 	if _, ok := ss.LiveSession(o, r.Session); ok {
-		o.Reply(&protocol.HeartbeatAnswer{Draining: ss.Stopping(), Timestamp: r.Timestamp})
+		hasStandby := o.Features&protocol.FeatureStandbys != 0 && ss.HasStandby(ss.Clock.Mono())
+		o.Reply(&protocol.HeartbeatAnswer{Draining: ss.Stopping(), Timestamp: r.Timestamp, HasStandby: hasStandby})
 	}
 }
 

@@ -3,7 +3,6 @@ package node
 import (
 	"bytes"
 	"crypto/rand"
-	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -12,10 +11,12 @@ import (
 	"path/filepath"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state/sites"
 	"github.com/leasemq/leasemq/internal/storage/quorum"
 	"github.com/leasemq/leasemq/internal/system/durable"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // KeyFile names the file that holds the secret that signs receipts, followed by its CRC-32C. Every backup includes it,
@@ -56,10 +57,10 @@ func loadKey(dir string, logEmpty bool, q quorum.Quorum) ([]byte, error) {
 
 // Identity returns the name by which clients tell this broker's cluster from others. It is a one-way hash of the receipt
 // key, which all nodes and all backups of a cluster share. It needs no lock.
-func (nd *Node) Identity() string {
-	sum := sha256.Sum256(append([]byte("leasemq identity "), nd.secret...))
-	return fmt.Sprintf("leasemq-%x", sum[:8])
-}
+func (nd *Node) Identity() string { return sites.Identity(nd.secret) }
+
+// SiteProof returns the proof that r must have. It needs no lock.
+func (nd *Node) SiteProof(r protocol.RetireSiteRequest) string { return sites.Proof(nd.secret, r) }
 
 // KeyFileBytes returns the contents that KeyFile should have.
 func (nd *Node) KeyFileBytes() []byte { return keyFileBytes(nd.secret) }

@@ -30,6 +30,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/internal/state"
+	"github.com/leasemq/leasemq/internal/state/sites"
 	"github.com/leasemq/leasemq/internal/storage/actionlog"
 	"github.com/leasemq/leasemq/internal/storage/diskwatch"
 	"github.com/leasemq/leasemq/internal/storage/journal"
@@ -47,9 +48,14 @@ var ErrStoreFailed = errors.New("broker: store failed")
 var ErrStopping error = &protocol.RequestError{Status: protocol.Draining, Message: "the broker is stopping"}
 
 // ErrHandedOver refuses changes during a planned move to a standby.
-var ErrHandedOver error = &protocol.RequestError{
-	Status: protocol.Draining, Message: "the broker has handed over to its standby, and accepts no changes",
+var ErrHandedOver error = &protocol.RequestError{Status: protocol.Draining, Message: handedOverText}
+
+// ErrMovedWithGrace is ErrHandedOver with a promise: whichever site serves next adds sites.Grace to the sessions' timeouts.
+var ErrMovedWithGrace error = &protocol.RequestError{
+	Status: protocol.Draining, Detail: uint64(sites.Grace.Milliseconds()), Message: handedOverText,
 }
+
+const handedOverText = "the broker has handed over to its standby, and accepts no changes"
 
 // Reader is the part of a node that queries use. Nothing that can append a record is reachable from it.
 type Reader struct {
@@ -137,10 +143,12 @@ type Node struct {
 	HasFailed   atomic.Bool               // see Fail
 	Reindexed   bool                      // Open has rebuilt the queue index
 
-	ShuttingDown   atomic.Bool   // a graceful shutdown has begun
-	HandedOver     atomic.Bool   // a standby is about to take over, so clients may change nothing and should look for the new site
-	Site           atomic.Uint32 // protocol.HelloAnswer.Site
-	DeferredWrites atomic.Int64  // requests that workers have yet to finish, and that may append
+	ShuttingDown    atomic.Bool   // a graceful shutdown has begun
+	HandedOver      atomic.Bool   // a standby is about to take over, so clients may change nothing and should look for the new site
+	PromisesGrace   atomic.Bool   // changes are refused with ErrMovedWithGrace
+	HasStandbyUntil atomic.Int64  // time on the monotonic clock at which the last standby is forgotten
+	Site            atomic.Uint32 // protocol.HelloAnswer.Site
+	DeferredWrites  atomic.Int64  // requests that workers have yet to finish, and that may append
 
 	indexReads diskwatch.Watch
 	watching   sync.WaitGroup // see watchReads and watchCommits
@@ -151,7 +159,7 @@ type Node struct {
 	// TailMayBeLost says that the log may lack records that clients have seen: the machine crashed, a backup was
 	// restored, or a repair cut the log. It is valid after Start.
 	TailMayBeLost bool
-	// Origin is sites.Promoted, Replaced or Restored if no broker has led since that event. It is valid after Start.
+	// Origin is sites.Promoted, PromotedBy010 or Restored if no broker has led since that event. It is valid after Start.
 	Origin string
 
 	secret   []byte    // of Key
@@ -202,6 +210,9 @@ type Hooks struct {
 // Stopping reports whether the node shuts down or has handed over. It then begins no new work, and no lease or session
 // expires. Stopping needs no lock.
 func (nd *Node) Stopping() bool { return nd.ShuttingDown.Load() || nd.HandedOver.Load() }
+
+// HasStandby reports whether a standby may replace this site, at a time of the monotonic clock. It needs no lock.
+func (nd *Node) HasStandby(now time.Duration) bool { return int64(now) < nd.HasStandbyUntil.Load() }
 
 // SetLeader installs the hooks of the leader. It needs no lock.
 func (nd *Node) SetLeader(h Hooks) { nd.leader.Store(&h) }

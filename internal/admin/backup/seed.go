@@ -12,6 +12,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/madefile"
+	"github.com/leasemq/leasemq/internal/state/sites"
 	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/system/durable"
 )
@@ -55,8 +56,8 @@ func PlaceSeed(data string) error {
 	if err := madefile.Write(data); err != nil {
 		return err
 	}
-	// Clients may know of records that never reach the standby.
-	if err := durable.WriteFile(journal.CutFile(data), nil); err != nil {
+	// Clients may know of records that never reach the standby. Whichever broker first leads on this data is a promoted one.
+	if err := durable.WriteFile(journal.CutFile(data), []byte(sites.Promoted)); err != nil {
 		return err
 	}
 	for _, name := range []string{"log", "snapshots", keyName} {

@@ -425,6 +425,8 @@ func (d *describer) others(l *Line, rec codec.StateRecord) {
 		fmt.Fprintf(&t, "consumer %q, client %q", r.ConsumerID, r.ClientInfo)
 	case *codec.Schedule:
 		d.schedule(l, &t, r)
+	case *codec.Site:
+		fmt.Fprintf(&t, "number %d, successor %d, final position %d, %d standbys", r.Number, r.Successor, r.Final, len(r.Standbys))
 	case *codec.Backup:
 		fmt.Fprintf(&t, "completed at %s", time.UnixMilli(int64(r.AtMs)).UTC().Format(time.RFC3339))
 	case *codec.Format:

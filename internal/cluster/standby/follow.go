@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -110,6 +111,9 @@ func (f *follower) run(ctx context.Context) (err error) {
 			return err
 		}
 	}
+	if err := f.save(f.takeOwnID); err != nil {
+		return err
+	}
 	c, err := f.connect(ctx)
 	if err != nil {
 		return err
@@ -124,6 +128,16 @@ func (f *follower) run(ctx context.Context) (err error) {
 	return err
 }
 
+// takeOwnID keeps a copy of a standby's directory from speaking for the original.
+func (f *follower) takeOwnID(m *Mark) {
+	inode := inodeOf(lockPath(f.dir))
+	if m.Inode != 0 && m.Inode != inode {
+		m.ID = rand.Uint64()
+		f.logger.Info("the directory is a copy of another standby's, and follows as a further standby")
+	}
+	m.Inode = inode
+}
+
 // step asks for the next records and applies them.
 func (f *follower) step(ctx context.Context, c *client.Client) error {
 	f.asked++
@@ -136,6 +150,12 @@ func (f *follower) step(ctx context.Context, c *client.Client) error {
 		Standby: f.mark.ID, Last: f.last.Position, Skip: uint32(len(f.partial)), Stored: stored, Final: f.final,
 		Number: f.asked, LagMs: uint64(max(lag.Milliseconds(), 0)),
 	})
+	if f.final != 0 && (errors.Is(err, errRefused) || err == nil && a.Final != f.final) {
+		f.logger.Warn("the planned move is off, and the copy no longer counts as complete")
+		if err := f.saveFinal(0, false); err != nil {
+			return err
+		}
+	}
 	if err != nil {
 		return err
 	}
@@ -149,14 +169,6 @@ func (f *follower) step(ctx context.Context, c *client.Client) error {
 	}
 	f.sourceAheadMs.Store(max(int64(a.AtMs)-time.Now().UnixMilli(), 0))
 	f.answered.Store(true)
-	if f.final != 0 && f.final != a.Final {
-		if a.Final == 0 {
-			f.logger.Warn("the planned move is off, and the copy no longer counts as complete")
-		}
-		if err := f.saveFinal(0, false); err != nil {
-			return err
-		}
-	}
 	if err := f.apply(ctx, a.Data); err != nil {
 		return err
 	}

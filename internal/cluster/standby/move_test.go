@@ -5,17 +5,13 @@ import (
 	"errors"
 	"log/slog"
 	"net"
-	"path/filepath"
-	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/admin/backup"
 	"github.com/leasemq/leasemq/internal/state/sites"
-	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -183,70 +179,6 @@ func TestWorkerThatKeepsTheOldAddressStopsBeforeItsJobMoves(t *testing.T) {
 		if !stopped.Load() {
 			t.Error("the handler still runs")
 		}
-	})
-}
-
-func TestClientNeverReturnsToALostSiteButUsesItsBackup(t *testing.T) {
-	simulate(t, func(t *testing.T) {
-		old, dns := newSite(t), new(name)
-		dns.Store(old)
-		c, r := dns.dial(t), newStandby(old)
-		saved := testdir.New(t)
-		_, err := backup.ToDirectory(t.Context(), old.Client, saved, backup.Options{})
-		must(t, err)
-		old.crash()
-		r.stop()
-		promoted, _ := promoteAs(t, r.dir, Promotion{RetireSource: true})
-		dns.Store(promoted)
-		must(t, trySend(t, c, time.Minute))
-
-		old.start()
-		dns.Store(old)
-		promoted.stop()
-		time.Sleep(time.Hour)
-		if err := c.Ping(t.Context()); err == nil || !strings.Contains(err.Error(), "a promoted standby has replaced it") {
-			t.Fatalf("a ping at the old site: %v", err)
-		}
-		must(t, trySend(t, dns.dial(t), time.Minute)) // a new client cannot know
-
-		data := filepath.Join(testdir.New(t), "data")
-		_, err = backup.FromDirectory(t.Context(), saved, data, nil)
-		must(t, err)
-		restored := startSite(t, data)
-		dns.Store(restored)
-		must(t, trySend(t, c, time.Minute))
-
-		// The way back.
-		promoted.start()
-		dns.Store(promoted)
-		restored.stop()
-		back := newStandby(promoted)
-		promoted.move()
-		back.stop()
-		home, _ := promote(t, back.dir)
-		dns.Store(home)
-		must(t, trySend(t, c, time.Minute))
-		wantJobs(t, home, 2)
-	})
-}
-
-func TestClientReturnsToTheSourceAfterAPromotionIsCalledOff(t *testing.T) {
-	simulate(t, func(t *testing.T) {
-		source, dns := newSite(t), new(name)
-		dns.Store(source)
-		r := newStandby(source)
-		c := dns.dial(t)
-		source.stop()
-		r.stop()
-		promoted, _ := promote(t, r.dir)
-		dns.Store(promoted)
-		must(t, trySend(t, c, time.Minute))
-
-		promoted.stop()
-		source.start()
-		dns.Store(source)
-		must(t, trySend(t, c, 10*time.Second))
-		wantJobs(t, source, 1)
 	})
 }
 

@@ -1,13 +1,18 @@
 package standby
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"math/rand/v2"
 	"os"
+	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -79,17 +84,64 @@ func (s *Stopped) Examine(ctx context.Context) (*Examination, error) {
 	return e, err
 }
 
-// SourceHasResumed reports whether the broker behind c is the source of a move that was called off by force.
+// The errors with which a source disproves that a copy is complete.
+var (
+	ErrResumed    = errors.New("the move was called off by force, and the copy is no longer complete: start the standby again")
+	ErrSuperseded = errors.New("another standby has been promoted, and has newer data than this copy. " +
+		"If that site is lost too, stop the source, and run this command again")
+)
+
+// ErrUnconfirmed means that no answer of the source proves a copy complete.
+var ErrUnconfirmed = errors.New("the source does not confirm its move")
+
+// ConfirmMove asks the source whether the copy is still complete, which the copy alone cannot know. With claim, the source
+// also records this promotion, so that its answer stays true.
+func (s *Stopped) ConfirmMove(ctx context.Context, via Route, addrs []string, claim bool) error {
+	r := protocol.RetireSiteRequest{Final: s.Final}
+	if claim {
+		s.Claim = cmp.Or(s.Claim, rand.Uint64()|1) // stored first, so that an interrupted promotion can be repeated
+		if err := errors.Join(s.write(s.dir), fileowner.Inherit(markPath(s.dir))); err != nil {
+			return err
+		}
+		r.Claim = s.Claim
+	}
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	answers := make(chan *protocol.RetireSiteAnswer, len(addrs))
+	for _, addr := range addrs {
+		asking.Go(func() {
+			a, _ := via.retireSite(ctx, s.dir, addr, r) // no failure proves anything
+			answers <- a
+		})
+	}
+	for range addrs {
+		switch a := <-answers; {
+		case a == nil:
+		case a.Successor != 0 && (a.Claim == 0 || a.Claim != s.Claim):
+			return ErrSuperseded
+		case a.Final != s.Final:
+			return ErrResumed
+		default:
+			return nil
+		}
+	}
+	return ErrUnconfirmed
+}
+
+// SourceHasResumed reports whether the broker behind c is the source of a move that was called off by force. It
+// serves for sources that cannot answer ConfirmMove.
 func (s *Stopped) SourceHasResumed(ctx context.Context, c *client.Client) bool {
 	a := new(protocol.FollowLogAnswer)
 	err := roundTrip(ctx, c, protocol.OpFollowLog, &protocol.FollowLogRequest{}, a)
 	return err == nil && a.Identity == s.Identity && a.Final != s.Final
 }
 
-// Promotion says how clients treat the promoted broker. By default, they take it for the source, and can return there.
+// Promotion says how the promoted broker relates to its source.
 type Promotion struct {
-	NewIdentity  bool // they take it for another cluster
-	RetireSource bool // they refuse the source once they have used it; a complete move implies that
+	NewIdentity bool    // it is another cluster, and leaves the source alone
+	Source      OldSite // otherwise, where it tells the source that it has been replaced
 }
 
 // Promote turns the directory into that of a single broker. The source must not have started after goneSince. Promote
@@ -106,16 +158,24 @@ func (s *Stopped) Promote(ctx context.Context, goneSince time.Time, p Promotion)
 		if err := backup.ReplaceKey(s.dir); err != nil {
 			return err
 		}
+	} else if err := s.writeOldSite(p.Source); err != nil {
+		return err
 	}
-	cutFile, origin := journal.CutFile(s.dir), sites.Promoted
-	if p.RetireSource || s.Moved {
-		origin = sites.Replaced
-	}
-	if err := errors.Join(durable.WriteFile(cutFile, []byte(origin)), fileowner.Inherit(cutFile)); err != nil {
+	cutFile := journal.CutFile(s.dir)
+	if err := errors.Join(durable.WriteFile(cutFile, []byte(sites.Promoted)), fileowner.Inherit(cutFile)); err != nil {
 		return err
 	}
 	if err := os.Remove(markPath(s.dir)); err != nil {
 		return err
 	}
 	return durable.SyncDir(s.dir)
+}
+
+func (s *Stopped) writeOldSite(old OldSite) error {
+	b, err := json.Marshal(old)
+	if err != nil {
+		return err
+	}
+	path := filepath.Join(s.dir, oldSiteFile)
+	return errors.Join(durable.WriteFile(path, append(b, '\n')), fileowner.Inherit(path))
 }

@@ -249,6 +249,8 @@ func Move(ctx context.Context, c *client.Client, r protocol.MoveRequest) error {
 	return roundTrip(ctx, c, protocol.OpMove, &r, nil)
 }
 
+var errRefused = errors.New("the standby cannot continue")
+
 // ask sends a FOLLOW_LOG. It checks that the answer comes from the standby's own source, in a format that it knows.
 func (s *Standby) ask(ctx context.Context, c *client.Client, r *protocol.FollowLogRequest) (*protocol.FollowLogAnswer, error) {
 	a := new(protocol.FollowLogAnswer)
@@ -256,7 +258,7 @@ func (s *Standby) ask(ctx context.Context, c *client.Client, r *protocol.FollowL
 	refused, _ := errors.AsType[*client.StatusError](err)
 	switch {
 	case refused != nil && refused.Status == protocol.Invalid:
-		return nil, fmt.Errorf("the standby cannot continue, because %s. %s", refused.Message, startAgain)
+		return nil, fmt.Errorf("%w, because %s. %s", errRefused, refused.Message, startAgain)
 	case err != nil:
 		return nil, err
 	case s.mark.Identity != "" && a.Identity != s.mark.Identity:

@@ -1,36 +1,49 @@
-// Package sites defines what a broker or a cluster that has a standby must remember through restarts and elections: the
-// number of its site, its standbys, and a planned move.
+// Package sites defines what a broker or a cluster that has a standby must remember through restarts and elections.
 //
-// These facts are stored as the key limits of one group, which clients cannot see. They need no record type of their
-// own. docs/reference/file-formats.md describes the keys.
+// A site has a number, which each promotion raises. It serves clients until it has moved by plan (Facts.Final), or has
+// learned that a standby has replaced it (Facts.Successor). Both facts belong to the log, so they bind every copy of it.
+// Only a promotion and the cancellation of a move remove them. Sites prove to each other that they belong together with
+// the receipt key, which a drill replaces.
 package sites
 
 import (
-	"strconv"
-	"strings"
+	"crypto/hmac"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/protocol"
 )
 
-// Group names the group.
-const Group = "leasemq.internal.sites"
+// MaxStandbys bounds the number of standbys that a site remembers.
+const MaxStandbys = 16
+
+// Grace is added to the timeout of the sessions that a promoted broker inherits, and of all sessions when a move is
+// called off. Their workers need that time to find the site.
+const Grace = 15 * time.Second
 
 // The contents of journal.CutFile that tell the next leader where its data comes from.
 const (
-	Promoted = "promoted\n"
-	Replaced = "replaced\n" // a promotion after which clients must refuse the old site
-	Restored = "restored\n"
+	Promoted      = "replaced\n"
+	PromotedBy010 = "promoted\n" // version 0.10 wrote this without --retire-source
+	Restored      = "restored\n"
 )
 
-// Value is the pair of numbers that a key has.
-type Value struct{ High, Low uint32 }
-
-// Facts are the decoded keys of Group.
+// Facts are the state of a site.
 type Facts struct {
-	// Site is protocol.HelloAnswer.Site.
-	Site uint32
-	// Final is protocol.FollowLogAnswer.Final after a move, and otherwise 0. Place names the broker or cluster that has
-	// moved. The standby copies both, but is another place.
+	// Number is protocol.HelloAnswer.Site.
+	Number uint32
+	// Final is protocol.FollowLogAnswer.Final after a planned move, and otherwise 0.
 	Final uint64
-	Place string
+	// Successor is not 0 once a standby is known to have been promoted. That site has at least this number.
+	Successor uint32
+	// Claim is the protocol.RetireSiteRequest.Claim of the promotion that has completed the move, or 0.
+	Claim uint64
+	// GraceEndMs is the lease clock at which the latest Grace ends.
+	GraceEndMs int64
 	// Standbys holds the progress of the standbys, by protocol.FollowLogRequest.Standby.
 	Standbys map[uint64]Progress
 	// Told holds the standbys that may have received Final.
@@ -43,42 +56,52 @@ type Progress struct {
 	Segment    uint32 // the number of the oldest segment that it may still ask for
 }
 
-const siteKey, movedKey, standbyKey, toldKey = "site", "moved", "standby", "told"
+// HasMoved reports whether the site refuses all changes.
+func (f *Facts) HasMoved() bool { return f.Final != 0 || f.Successor != 0 }
 
-// Decode returns the facts that keys store. It skips keys that it does not know.
-func Decode(keys map[string]Value) Facts {
-	f := Facts{Standbys: map[uint64]Progress{}, Told: map[uint64]bool{}}
-	for key, v := range keys {
-		kind, name, _ := strings.Cut(key, " ")
-		id, _ := strconv.ParseUint(name, 16, 64)
-		switch kind {
-		case siteKey:
-			f.Site = v.Low
-		case movedKey:
-			f.Place, f.Final = name, uint64(v.High)<<32|uint64(v.Low)
-		case standbyKey:
-			f.Standbys[id] = Progress{v.High, v.Low}
-		case toldKey:
-			f.Told[id] = true
-		}
+// Resume makes the site serve clients from the lease clock nowMs on.
+func (f *Facts) Resume(nowMs int64) {
+	f.Final, f.Successor, f.Claim, f.Told = 0, 0, 0, nil
+	f.GraceEndMs = nowMs + Grace.Milliseconds()
+}
+
+// Renumber gives the site at least the given number, and a higher one than any that it knows.
+func (f *Facts) Renumber(least uint32) { f.Number = max(least, f.Number+1, f.Successor+1) }
+
+// FromRecord returns the facts that a record stores.
+func FromRecord(r *codec.Site) Facts {
+	f := Facts{r.Number, r.Final, r.Successor, r.Claim, r.GraceEndMs, map[uint64]Progress{}, map[uint64]bool{}}
+	for _, x := range r.Standbys {
+		f.Standbys[x.ID] = Progress{x.SeenMinute, x.Segment}
+	}
+	for _, id := range r.Told {
+		f.Told[id] = true
 	}
 	return f
 }
 
-// Encode returns the keys that store f.
-func (f *Facts) Encode() map[string]Value {
-	keys := map[string]Value{}
-	if f.Site != 0 {
-		keys[siteKey] = Value{Low: f.Site}
+// Record returns the record that stores f.
+func (f *Facts) Record() *codec.Site {
+	r := &codec.Site{
+		Number: f.Number, Successor: f.Successor, Final: f.Final, Claim: f.Claim, GraceEndMs: f.GraceEndMs,
+		Told: slices.Sorted(maps.Keys(f.Told)),
 	}
-	if f.Final != 0 {
-		keys[movedKey+" "+f.Place] = Value{uint32(f.Final >> 32), uint32(f.Final)}
+	for _, id := range slices.Sorted(maps.Keys(f.Standbys)) {
+		r.Standbys = append(r.Standbys, codec.SiteStandby{ID: id, SeenMinute: f.Standbys[id].SeenMinute, Segment: f.Standbys[id].Segment})
 	}
-	for id, p := range f.Standbys {
-		keys[standbyKey+" "+strconv.FormatUint(id, 16)] = Value{p.SeenMinute, p.Segment}
-	}
-	for id := range f.Told {
-		keys[toldKey+" "+strconv.FormatUint(id, 16)] = Value{}
-	}
-	return keys
+	return r
+}
+
+// Identity returns the protocol.HelloAnswer.BrokerID of all sites that have a receipt key.
+func Identity(receiptKey []byte) string {
+	sum := sha256.Sum256(append([]byte("leasemq identity "), receiptKey...))
+	return fmt.Sprintf("leasemq-%x", sum[:8])
+}
+
+// Proof returns the protocol.RetireSiteRequest.Proof for the other fields of r.
+func Proof(receiptKey []byte, r protocol.RetireSiteRequest) string {
+	r.Proof = ""
+	mac := hmac.New(sha256.New, receiptKey)
+	mac.Write(r.Append([]byte("leasemq site ")))
+	return string(mac.Sum(nil))
 }

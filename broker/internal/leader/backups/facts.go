@@ -1,6 +1,7 @@
 package backups
 
 import (
+	"bytes"
 	"maps"
 	"slices"
 	"time"
@@ -20,23 +21,35 @@ const (
 	// marginSegments is the room that must stay free while segments wait for a standby, because deleting them takes
 	// time.
 	marginSegments = 4
+	whatFacts      = "the state of a standby"
 )
 
-// facts returns a copy of the facts. It needs the lock.
-func (sb *Standbys) facts() sites.Facts {
-	keys := map[string]sites.Value{}
-	for _, x := range sb.State.Leases.OwnLimits(sb.State.Sessions.SitesGroup()) {
-		keys[x.Key] = sites.Value{High: x.Running, Low: x.PerSecond}
-	}
-	return sites.Decode(keys)
+// currentFacts returns a copy of the facts. It takes the lock.
+func (sb *Standbys) currentFacts() (f sites.Facts) {
+	sb.Hold(func(*journal.Tx) { f = sb.State.Site() })
+	return f
 }
 
 // changeFacts appends the records for what change does to the facts, if it does anything. It needs the lock.
 func (sb *Standbys) changeFacts(disk journal.DiskClass, change func(*sites.Facts)) error {
-	f := sb.facts()
-	before := f.Encode()
+	f := sb.State.Site()
+	before := f.Record().Append(nil)
 	change(&f)
-	after := f.Encode()
+	if sb.Journal.Format() < codec.SiteFormat {
+		return sb.writeKeys(disk, f.Keys(sb.cluster))
+	}
+	record := f.Record()
+	if bytes.Equal(before, record.Append(nil)) {
+		return nil
+	}
+	need := journal.Need{Bytes: node.SmallRecordBytes + len(record.Append(nil)), Disk: disk, What: whatFacts}
+	_, err := sb.Tx.Write(need, func(tx *journal.Tx) { tx.Append(record) })
+	return err
+}
+
+// writeKeys stores the facts for a cluster that still writes format 13.
+func (sb *Standbys) writeKeys(disk journal.DiskClass, after map[string]sites.Value) error {
+	before := sb.State.SiteKeys()
 	var records []codec.KeyLimit
 	for _, key := range slices.Sorted(maps.Keys(before)) {
 		if _, stays := after[key]; !stays {
@@ -59,7 +72,7 @@ func (sb *Standbys) changeFacts(disk journal.DiskClass, change func(*sites.Facts
 		create = heartbeat.GroupRecord(codec.OpCreate, group, sites.Group, &rules, 0)
 	}
 	need := journal.Need{
-		Bytes: node.SmallRecordBytes + len(records)*factBytes, Disk: disk, What: "the state of a standby",
+		Bytes: node.SmallRecordBytes + len(records)*factBytes, Disk: disk, What: whatFacts,
 	}
 	_, err := sb.Tx.Write(need, func(tx *journal.Tx) {
 		if create != nil {
@@ -89,30 +102,26 @@ func (sb *Standbys) storeFacts(change func(*sites.Facts)) (err error) {
 // TakeOver puts the facts into force when the node begins to lead, and reports whether they name a standby. It needs
 // the lock.
 func (sb *Standbys) TakeOver() (hasStandbys bool) {
-	f := sb.facts()
-	moved := f.Final != 0 && f.Place == sb.place && (sb.Options.Quorum != nil || sb.hasMark)
 	err := sb.changeFacts(journal.ForSettling, func(f *sites.Facts) {
-		if !moved {
-			f.Final, f.Told = 0, nil
-		}
-		switch {
-		case sb.Origin == sites.Promoted:
+		switch sb.Origin {
+		case sites.Promoted, sites.PromotedBy010:
+			f.Renumber(sb.State.Epoch)
+			f.Resume(sb.Lease.Now())
 			f.Standbys = nil
-		case sb.Origin == sites.Replaced && f.Site != 0:
-			f.Site, f.Standbys = sb.State.Epoch, nil // the epoch exceeds all that the log has had, and thus the old number
-		case sb.Origin == sites.Restored: // the backup may be older than the site that clients know
-			f.Site, f.Standbys = 0, nil
+		case sites.Restored:
+			f.Standbys = nil
 		}
 	})
 	if err != nil {
 		sb.Later(func() { sb.Logger.Warn("cannot store the number of this site", "error", err) })
-	} else {
-		sb.Site.Store(sb.facts().Site)
 	}
-	if moved {
-		sb.setHandedOver(true)
-		sb.setMoved(f.Final)
+	f := sb.State.Site()
+	for id, p := range f.Standbys {
+		if sb.isAwaited(p) {
+			sb.expect(id, sb.silenceOf(p), uint64(p.Segment)*sb.Journal.SegmentBytes())
+		}
 	}
+	sb.enforce(f)
 	return len(f.Standbys) > 0
 }
 
@@ -121,6 +130,7 @@ func (sb *Standbys) remember(r *protocol.FollowLogRequest) {
 	// After a crash, the standby names the last record that it has flushed, which may end the previous segment.
 	needed := r.Stored - min(r.Stored, mmaplog.FirstPosition+1)
 	progress := sites.Progress{SeenMinute: sb.nowMinute(), Segment: uint32(needed / sb.Journal.SegmentBytes())}
+	sb.HasStandbyUntil.Store(int64(sb.Clock.Mono() + reportLifetime))
 	sb.Hold(func(*journal.Tx) {
 		_ = sb.changeFacts(journal.ForState, func(f *sites.Facts) { // the next request tries again
 			maps.DeleteFunc(f.Standbys, func(_ uint64, p sites.Progress) bool { return !sb.isAwaited(p) })
@@ -134,10 +144,10 @@ func (sb *Standbys) remember(r *protocol.FollowLogRequest) {
 	}
 	var site uint32
 	err := sb.storeFacts(func(f *sites.Facts) {
-		if f.Site == 0 {
-			f.Site = sb.State.Epoch
+		if f.Number == 0 {
+			f.Number = sb.State.Epoch
 		}
-		site = f.Site
+		site = f.Number
 	})
 	if err == nil {
 		sb.Site.Store(site)
@@ -146,20 +156,24 @@ func (sb *Standbys) remember(r *protocol.FollowLogRequest) {
 
 func (sb *Standbys) nowMinute() uint32 { return uint32(sb.DelayNowMs() / time.Minute.Milliseconds()) }
 
+func (sb *Standbys) silenceOf(p sites.Progress) time.Duration {
+	return time.Duration(max(int64(sb.nowMinute())-int64(p.SeenMinute), 0)) * time.Minute
+}
+
 // isAwaited reports whether a standby was seen lately, and can still continue its copy.
 func (sb *Standbys) isAwaited(p sites.Progress) bool {
-	silence := time.Duration(int64(sb.nowMinute())-int64(p.SeenMinute)) * time.Minute
-	return silence <= reportLifetime && (uint64(p.Segment)+2)*sb.Journal.SegmentBytes() > sb.Log.First()
+	return sb.silenceOf(p) <= reportLifetime && (uint64(p.Segment)+2)*sb.Journal.SegmentBytes() > sb.Log.First()
 }
 
 // Lack is retention.Options.StandbyLacks. The log that waits for a standby may take half of the room that sends have.
 func (sb *Standbys) Lack(end uint64) (lacks bool) {
 	sb.Hold(func(*journal.Tx) {
-		for _, p := range sb.facts().Standbys {
+		for _, p := range sb.State.Site().Standbys {
 			lacks = lacks || sb.isAwaited(p) && uint64(p.Segment)*sb.Journal.SegmentBytes() < end
 		}
 	})
 	if !lacks {
+		sb.saidWaiting.Store(false)
 		return false
 	}
 	spare := sb.SpareBytes()
@@ -167,5 +181,9 @@ func (sb *Standbys) Lack(end uint64) (lacks bool) {
 		spare = min(spare, q.Peers().SpareBytes)
 	}
 	appended := sb.Log.Appended()
-	return spare > int64(appended-min(end, appended)+marginSegments*sb.Journal.SegmentBytes())
+	lacks = spare > int64(appended-min(end, appended)+marginSegments*sb.Journal.SegmentBytes())
+	if s := sb.summarize(); lacks && s.current < s.known && !sb.saidWaiting.Swap(true) {
+		sb.Logger.Warn("deleted messages keep their disk space until an absent standby has copied them, for an hour at most")
+	}
+	return lacks
 }

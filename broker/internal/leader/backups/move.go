@@ -1,19 +1,15 @@
 package backups
 
 import (
-	"errors"
 	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/state/sites"
 	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/storage/quorum"
-	"github.com/leasemq/leasemq/internal/system/durable"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -24,27 +20,11 @@ import (
 // names each standby before it is told that position, and the move is called off only after all of them have withdrawn.
 
 const (
-	// movedFile tells the directory of a single broker that has moved from its standby's and from its backups, which
-	// have the same log. A cluster has an id for that.
-	movedFile = "moved"
 	// withdrawWait is how long the cancellation of a move waits for the standbys.
 	withdrawWait = 3 * time.Second
+	// epochLead puts a new number above that of a standby that was promoted a moment ago, and has not told this site.
+	epochLead = 2
 )
-
-func (sb *Standbys) movedPath() string { return filepath.Join(sb.Options.Dir, movedFile) }
-
-// FindPlace must precede TakeOver. It runs without the lock.
-func (sb *Standbys) FindPlace() error {
-	if q := sb.Options.Quorum; q != nil {
-		sb.place = q.Peers().Cluster
-		return nil
-	}
-	_, err := os.Stat(sb.movedPath())
-	if sb.place, sb.hasMark = "single", err == nil; errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	return err
-}
 
 // checkStandbys returns a refusal unless a standby is nearly complete already.
 func (sb *Standbys) checkStandbys() error {
@@ -60,19 +40,28 @@ func (sb *Standbys) checkStandbys() error {
 // setHandedOver begins or ends the refusal of changes. No lease or session expires meanwhile, so running jobs can end
 // at the other site. It needs the lock.
 func (sb *Standbys) setHandedOver(handedOver bool) {
-	sb.HandedOver.Store(handedOver)
-	if !handedOver {
-		sb.final.Store(0)
+	if sb.HandedOver.Swap(handedOver) != handedOver {
+		sb.OnHandOver()
 	}
-	sb.OnHandOver()
 }
 
-// setMoved publishes a move that the log has. It needs the lock.
-func (sb *Standbys) setMoved(final uint64) {
-	sb.final.Store(final)
-	sb.Later(func() {
-		sb.Logger.Warn("the broker has moved to its standby, and refuses all changes until an operator calls the move off")
-	})
+// enforce puts facts into force that the log has. It needs the lock.
+func (sb *Standbys) enforce(f sites.Facts) {
+	wasMoved, wasReplaced := sb.final.Swap(f.Final) != 0, sb.replaced.Swap(f.Successor != 0)
+	sb.Site.Store(f.Number)
+	sb.PromisesGrace.Store(f.Final != 0 && sb.Journal.Format() >= codec.SiteFormat)
+	if f.GraceEndMs > sb.Lease.Now() {
+		sb.State.Sessions.DelayTimeouts(f.GraceEndMs)
+	}
+	sb.setHandedOver(f.HasMoved())
+	switch {
+	case f.Successor != 0 && !wasReplaced:
+		sb.Later(func() { sb.Logger.Warn("a promoted standby has replaced this site, which refuses all changes") })
+	case f.Final != 0 && !wasMoved:
+		sb.Later(func() {
+			sb.Logger.Warn("the broker has moved to its standby, and refuses all changes until an operator calls the move off")
+		})
+	}
 }
 
 // Move begins or cancels a move, and answers when the log has stored that.
@@ -89,51 +78,49 @@ func (sb *Standbys) Move(o *request.Request, r *protocol.MoveRequest) {
 }
 
 func (sb *Standbys) move() error {
-	if sb.final.Load() != 0 {
+	if sb.replaced.Load() {
+		return errReplaced
+	} else if sb.final.Load() != 0 {
 		return nil
 	}
-	if err := sb.prepareMove(); err != nil {
+	if err := sb.checkStandbys(); err != nil {
 		return err
 	}
+	return sb.handOver(func(f *sites.Facts) {
+		f.Final = sb.Log.Appended() + 1 // a standby that gets this far has the record too
+	})
+}
+
+// handOver refuses all changes, waits for those that have begun, and then stores the reason with change.
+func (sb *Standbys) handOver(change func(*sites.Facts)) error {
 	sb.Hold(func(*journal.Tx) { sb.setHandedOver(true) })
 	for sb.DeferredWrites.Load() > 0 && sb.Ctx.Err() == nil {
 		time.Sleep(tailPoll)
 	}
-	var final uint64
-	err := sb.retryStoreFacts(func(f *sites.Facts) {
-		final = sb.Log.Appended() + 1 // a standby that gets this far has the record too
-		f.Final, f.Place = final, sb.place
-	})
-	if err == nil {
-		sb.Hold(func(*journal.Tx) { sb.setMoved(final) })
-	}
-	return err
+	return sb.storeAndEnforce(change)
 }
 
-// prepareMove does what may fail before the broker refuses any change.
-func (sb *Standbys) prepareMove() error {
-	if err := sb.checkStandbys(); err != nil {
-		return err
-	}
-	if sb.Options.Quorum == nil {
-		return durable.WriteFile(sb.movedPath(), nil)
-	}
-	return nil
-}
-
-// retryStoreFacts is storeFacts, but waits for room in the log's buffer.
-func (sb *Standbys) retryStoreFacts(change func(*sites.Facts)) error {
+// storeAndEnforce is storeFacts, but waits for room in the log's buffer, and puts the facts into force.
+func (sb *Standbys) storeAndEnforce(change func(*sites.Facts)) error {
 	for ; sb.Ctx.Err() == nil; time.Sleep(tailPoll) {
-		if err := sb.storeFacts(change); err != journal.ErrBufferFull {
+		err := sb.storeFacts(change)
+		if err == nil {
+			sb.Hold(func(*journal.Tx) { sb.enforce(sb.State.Site()) })
+		}
+		if err != journal.ErrBufferFull {
 			return err
 		}
 	}
 	return node.ErrStopping
 }
 
-// callOff makes the broker accept changes again.
+// callOff makes the broker accept changes again. With force, it also overrules a promotion.
 func (sb *Standbys) callOff(force bool) error {
-	if !sb.HandedOver.Load() {
+	switch {
+	case force:
+	case sb.replaced.Load():
+		return errReplaced
+	case !sb.HandedOver.Load():
 		return nil
 	}
 	sb.callingOff.Store(true)
@@ -144,19 +131,21 @@ func (sb *Standbys) callOff(force bool) error {
 				"and do not answer", sb.countTold()))
 		}
 	}
-	if err := sb.retryStoreFacts(func(f *sites.Facts) { f.Final, f.Told = 0, nil }); err != nil {
+	err := sb.storeAndEnforce(func(f *sites.Facts) {
+		// A site that only gives up a planned move keeps its number, so it still yields if the standby was promoted.
+		if force && (f.Final == 0 || f.Successor != 0) {
+			f.Renumber(uint32(journal.EpochAt(sb.Clock.Wall())) + epochLead)
+		}
+		f.Resume(sb.Lease.Now())
+	})
+	if err != nil {
 		return err
 	}
-	sb.Hold(func(*journal.Tx) { sb.setHandedOver(false) })
 	sb.Logger.Warn("the move is called off, and the broker accepts changes again", "forced", force)
-	_ = os.Remove(sb.movedPath()) // the file alone means nothing
 	return nil
 }
 
-func (sb *Standbys) countTold() (n int) {
-	sb.Hold(func(*journal.Tx) { n = len(sb.facts().Told) })
-	return n
-}
+func (sb *Standbys) countTold() int { return len(sb.currentFacts().Told) }
 
 // finalPosition returns the end of the changes that clients have made, or 0 while they can still make some. Later
 // records come from timers, which the promoted standby runs again.

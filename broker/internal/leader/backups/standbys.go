@@ -8,6 +8,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/internal/state/sites"
 	"github.com/leasemq/leasemq/internal/storage/quorum"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -16,7 +17,7 @@ const (
 	// standbyWorkers is how many standbys are served at once. Further ones take turns.
 	standbyWorkers = 4
 	// maxReports bounds the number of standbys that the metrics cover.
-	maxReports = 16
+	maxReports = sites.MaxStandbys
 	// reportLifetime is how long the metrics cover a standby that has fallen silent.
 	reportLifetime = time.Hour
 )
@@ -29,11 +30,12 @@ type Standbys struct {
 	OnHandOver func()
 	workers    request.Workers
 
-	place      string        // sites.Facts.Place of this broker or cluster
-	hasMark    bool          // a single broker has found movedFile at its start
-	moving     sync.Mutex    // held while a move begins or ends; taken before the journal lock
-	final      atomic.Uint64 // protocol.FollowLogAnswer.Final; 0 until the log has the move
-	callingOff atomic.Bool   // the standbys are being told that the move is off
+	cluster     string        // the id of the cluster, or ""
+	replaced    atomic.Bool   // sites.Facts.Successor is not 0
+	saidWaiting atomic.Bool   // the log has said that a deletion waits for a standby
+	moving      sync.Mutex    // held while a move begins or ends; taken before the journal lock
+	final       atomic.Uint64 // protocol.FollowLogAnswer.Final; 0 until the log has the move
+	callingOff  atomic.Bool   // the standbys are being told that the move is off
 
 	mu      sync.Mutex // taken after the journal lock
 	reports map[uint64]report
@@ -44,6 +46,25 @@ type report struct {
 	at, lag       time.Duration // at is on the monotonic clock
 	stored, final uint64
 	number        uint32
+	isInherited   bool // only an earlier leader has heard from the standby
+}
+
+// NewStandbys returns the standbys of a node that is about to lead. It runs without the lock.
+func NewStandbys(nd *node.Node, onHandOver func()) *Standbys {
+	sb := &Standbys{Node: nd, OnHandOver: onHandOver, reports: map[uint64]report{}}
+	if q := nd.Options.Quorum; q != nil {
+		sb.cluster = q.Peers().Cluster
+	}
+	return sb
+}
+
+// expect counts a standby that an earlier leader has served, so that its absence shows.
+func (sb *Standbys) expect(id uint64, silence time.Duration, stored uint64) {
+	sb.mu.Lock()
+	defer sb.mu.Unlock()
+	at := sb.Clock.Mono() - silence
+	sb.reports[id] = report{at: at, stored: stored, isInherited: true}
+	sb.HasStandbyUntil.Store(max(sb.HasStandbyUntil.Load(), int64(at+reportLifetime)))
 }
 
 // Start starts the workers.
@@ -64,7 +85,7 @@ func (sb *Standbys) Follow(o *request.Request, r *protocol.FollowLogRequest) {
 func (sb *Standbys) note(r *protocol.FollowLogRequest, at time.Duration) {
 	sb.mu.Lock()
 	defer sb.mu.Unlock()
-	if before, known := sb.reports[r.Standby]; known && before.number == r.Number {
+	if before, known := sb.reports[r.Standby]; known && !before.isInherited && before.number == r.Number {
 		return // the standby has not received the answer
 	} else if !known {
 		maps.DeleteFunc(sb.reports, func(_ uint64, x report) bool { return at-x.at > reportLifetime })
@@ -72,11 +93,8 @@ func (sb *Standbys) note(r *protocol.FollowLogRequest, at time.Duration) {
 			return
 		}
 	}
-	if sb.reports == nil {
-		sb.reports = map[uint64]report{}
-	}
 	const longestLagMs = 1 << 40 // keeps a sum of durations from overflowing
-	sb.reports[r.Standby] = report{at, time.Duration(min(r.LagMs, longestLagMs)) * time.Millisecond, r.Stored, r.Final, r.Number}
+	sb.reports[r.Standby] = report{at, time.Duration(min(r.LagMs, longestLagMs)) * time.Millisecond, r.Stored, r.Final, r.Number, false}
 }
 
 // summary describes all standbys.
@@ -98,7 +116,7 @@ func (sb *Standbys) summarize() (s summary) {
 		}
 		lag := x.lag + now - x.at
 		s.known++
-		if lag <= quorum.MaxReadyLag {
+		if lag <= quorum.MaxReadyLag && !x.isInherited {
 			s.current++
 		}
 		if final != 0 && x.final == final {
@@ -114,8 +132,11 @@ func (sb *Standbys) AddStats(add func(name string, value uint64)) {
 	if sb.HandedOver.Load() {
 		add("handed_over", 1)
 	}
-	if sb.final.Load() != 0 {
+	if sb.final.Load() != 0 || sb.replaced.Load() {
 		add("moved", 1)
+	}
+	if sb.replaced.Load() {
+		add("replaced", 1)
 	}
 	s := sb.summarize()
 	if s.known == 0 {

@@ -20,6 +20,9 @@ const (
 
 // continueLog answers a FOLLOW_LOG. It runs without the journal lock.
 func (sb *Standbys) continueLog(r *protocol.FollowLogRequest, arrived time.Duration, features uint64) (protocol.Body, error) {
+	if sb.replaced.Load() {
+		return nil, errReplaced
+	}
 	lastHeader, from, err := sb.recordAt(r.Last)
 	if err != nil {
 		return nil, err

@@ -3,7 +3,7 @@
 A broker states the identity of its cluster in HELLO. One that states none matches any. A node without a leader
 accepts connections and stays silent, so an address that does so may belong to the Sender's cluster.
 
-A standby that has retired its source has its identity, but a higher site number. A Sender never returns to a lower one.
+A promoted standby has the identity of its source, but a higher site number. A Sender never returns to a lower one.
 
 client/link_identity.go has the same rules.
 """
@@ -80,7 +80,10 @@ class Home:
     def check_site(self, identity: str, site: int) -> None:
         """Raises ConnectionError for a broker that its standby has replaced."""
         if 0 < site < self._sites.get(identity, 0):
-            raise ConnectionError("a promoted standby has replaced this broker; to use it again, restart the program")
+            raise ConnectionError(
+                "a promoted standby has replaced this broker; "
+                'if its address is right, see "Return to the old data" in docs/standby.md'
+            )
 
     def join_site(self, identity: str, site: int) -> None:
         self._sites[identity] = max(site, self._sites.get(identity, 0))

@@ -1,0 +1,55 @@
+package sites
+
+import (
+	"strconv"
+	"strings"
+)
+
+// Format 13 has no SITE record. It stores the number, the move and the standbys as the key limits of one group, which
+// clients cannot see. docs/reference/file-formats.md describes the keys.
+
+// Group names that group.
+const Group = "leasemq.internal.sites"
+
+// Value is the pair of numbers that a key has.
+type Value struct{ High, Low uint32 }
+
+const siteKey, movedKey, standbyKey, toldKey = "site", "moved", "standby", "told"
+
+// FromKeys returns the facts that keys store. It skips keys that it does not know.
+func FromKeys(keys map[string]Value) Facts {
+	f := Facts{Standbys: map[uint64]Progress{}, Told: map[uint64]bool{}}
+	for key, v := range keys {
+		kind, name, _ := strings.Cut(key, " ")
+		id, _ := strconv.ParseUint(name, 16, 64)
+		switch kind {
+		case siteKey:
+			f.Number = v.Low
+		case movedKey:
+			f.Final = uint64(v.High)<<32 | uint64(v.Low)
+		case standbyKey:
+			f.Standbys[id] = Progress{v.High, v.Low}
+		case toldKey:
+			f.Told[id] = true
+		}
+	}
+	return f
+}
+
+// Keys returns the keys that store f. A leader of version 0.10 keeps a move only if it names that leader's cluster.
+func (f *Facts) Keys(cluster string) map[string]Value {
+	keys := map[string]Value{}
+	if f.Number != 0 {
+		keys[siteKey] = Value{Low: f.Number}
+	}
+	if f.Final != 0 {
+		keys[movedKey+" "+cluster] = Value{uint32(f.Final >> 32), uint32(f.Final)}
+	}
+	for id, p := range f.Standbys {
+		keys[standbyKey+" "+strconv.FormatUint(id, 16)] = Value{p.SeenMinute, p.Segment}
+	}
+	for id := range f.Told {
+		keys[toldKey+" "+strconv.FormatUint(id, 16)] = Value{}
+	}
+	return keys
+}
