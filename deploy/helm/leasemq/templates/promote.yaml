@@ -21,7 +21,7 @@ spec:
         - name: promote
           {{- include "leasemq.container" . | nindent 10 }}
           resources: {{ toJson .Values.resources }}
-          args: [standby, promote, --retire-source, --yes]
+          args: [standby, promote, --yes]
           env:
             {{- include "leasemq.standbyEnv" . | nindent 12 }}
           volumeMounts:
