@@ -200,6 +200,12 @@ func TestSessionsAreToldOfTheFirstRuleByKey(t *testing.T) {
 	told("later")
 	s = c.register("g", "b").Session
 	told("of a new session")
+	c.ok(protocol.OpUpdateGroup, 0, &protocol.GroupRequest{Name: "g", Rules: protocol.GroupRules{MaxKeyRate: 5}}, nil)
+	told("with a rate", s)
+	c.close()
+	c = r.greeted()
+	told("on a new connection", s)
+	told("later")
 }
 
 // Where too many messages wait for their keys, those behind them wait, and the pop says why.

@@ -268,6 +268,7 @@ func (c *Client) groupByKey(m protocol.GroupByKey) {
 	s := c.sessions[m.Session]
 	c.mu.Unlock()
 	if s != nil {
+		s.mayHaveRates.Store(!m.Unrated)
 		s.byKey.Store(true)
 	}
 }

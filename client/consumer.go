@@ -66,7 +66,8 @@ type ConsumerOptions struct {
 	Workers int
 	// Prefetch is the number of messages to lease in advance, beyond those that handlers are working on. Their leases
 	// are renewed while they wait. With a negative value, a message is popped only when a handler is free to start it.
-	// That is always so in a group that is ordered or fair, or has key limits or a rate, or a MaxSessionLosses below 3.
+	// That is always so if the group or one of its keys has a rate, or if MaxSessionLosses is below 3. A group that is
+	// ordered or fair, or has key limits, prefetches the work of a few round trips, and a positive value only lowers that.
 	// A message whose StartWithin passes while it waits is not started.
 	//
 	// The default, 0, prefetches as many messages as the handlers have recently finished in 50 ms. That is hundreds for
@@ -74,7 +75,8 @@ type ConsumerOptions struct {
 	// consumer releases its prefetched messages within 80 ms, and they keep their positions in their queues. While
 	// the broker's commits take over half a second, both times grow, so that the handlers stay busy during a pop.
 	//
-	// While a backlog is prefetched, an ack may wait 1 ms so that it shares its request with others.
+	// While a backlog is prefetched, or many slow handlers are running, an ack may wait 1 ms so that it shares its
+	// request with others.
 	Prefetch int
 	// Batch is the maximum number of messages per handler call in RunBatch, from 1 to 256. Default: 64.
 	Batch int

@@ -38,6 +38,7 @@ func TestLongBatchesAreFullAndKeepTheirPrefetchedMessages(t *testing.T) {
 				s := newBatchStage(t, b, ConsumerOptions{Batch: x.batch, Workers: x.workers}, func() { time.Sleep(x.call) })
 				defer s.finish()
 				const rounds = 20
+				s.serve(time.Second, quickBacklog) // the average size of a batch still grows
 				before := s.stats()
 				s.serve(rounds*x.call, quickBacklog)
 				after := s.stats()
@@ -47,7 +48,7 @@ func TestLongBatchesAreFullAndKeepTheirPrefetchedMessages(t *testing.T) {
 				if n, want := int(after.Handled-before.Handled), (rounds-1)*x.workers*x.batch; n < want {
 					t.Errorf("%d messages were handled, want at least %d", n, want)
 				}
-				running, prefetched := x.workers*x.batch, (x.workers+1)/2*x.batch
+				running, prefetched := x.workers*x.batch, x.workers*x.batch
 				if n := int(after.Popped - after.Handled - after.Returned); n > running+prefetched {
 					t.Errorf("the consumer holds %d messages, want at most %d", n, running+prefetched)
 				}
@@ -56,25 +57,8 @@ func TestLongBatchesAreFullAndKeepTheirPrefetchedMessages(t *testing.T) {
 	}
 }
 
-func TestSlowPopsRestoreTheUsualPrefetchLimit(t *testing.T) {
-	bubble(t, func(t *testing.T, b *fakeBroker) {
-		const batch = 50
-		s := newBatchStage(t, b, ConsumerOptions{Batch: batch, Workers: 2}, func() { time.Sleep(35 * time.Millisecond) })
-		defer s.finish()
-		if n := largestPop(s.serve(time.Second, quickBacklog)); n > 2*batch {
-			t.Errorf("while pops were quick, one asked for %d messages, want at most %d", n, 2*batch)
-		}
-		if n := largestPop(s.serve(time.Second, conditions{roundTrip: 15 * time.Millisecond})); n <= 2*batch {
-			t.Errorf("while pops were slow, the largest asked for %d messages, want over %d", n, 2*batch)
-		}
-	})
-}
-
 func TestStuckBatchHandlerReleasesItsPrefetchedMessages(t *testing.T) {
-	for call, within := range map[time.Duration]time.Duration{
-		20 * time.Millisecond: stuckAfter,
-		35 * time.Millisecond: prefetchTime,
-	} {
+	for _, call := range []time.Duration{20 * time.Millisecond, 35 * time.Millisecond} {
 		t.Run(call.String(), func(t *testing.T) {
 			bubble(t, func(t *testing.T, b *fakeBroker) {
 				const batch = 100
@@ -92,7 +76,7 @@ func TestStuckBatchHandlerReleasesItsPrefetchedMessages(t *testing.T) {
 				for !hung.Load() {
 					s.serve(time.Millisecond, quickBacklog)
 				}
-				s.serve(within+2*quickBacklog.roundTrip, quickBacklog)
+				s.serve(prefetchTime+2*quickBacklog.roundTrip, quickBacklog)
 				after := s.stats()
 				held, released := after.Popped-after.Handled-after.Returned, after.Returned-before.Returned
 				if held != batch || released == 0 {

@@ -216,6 +216,7 @@ func TestConsumerTakesWorkAhead(t *testing.T) {
 				s, _ := timed(t, b, x.o, x.inFlight)
 				workers := max(x.o.Workers, 1)
 				bodies := slices.Repeat([]string{"m " + x.length}, workers)
+				synctest.Wait() // until the consumer knows the group's limit on losses
 				s.give(bodies...)
 				for n := 0; n < workers; {
 					n += len(s.acked())
@@ -242,7 +243,7 @@ func TestConsumerGivesBackWhatWaitsBehindALongJob(t *testing.T) {
 		s.give("b 1ms", "long 10s", "c 1ms", "d 1ms")
 		s.acked()
 		r, m := s.changed(2)
-		if took := time.Since(at); took != time.Millisecond+stuckAfter { // since the long job began
+		if took := time.Since(at); took != time.Millisecond+prefetchTime { // since the long job began
 			t.Errorf("given back after %v", took)
 		}
 		for i, want := range []string{"c 1ms", "d 1ms"} {
@@ -336,18 +337,6 @@ func TestNothingIsGivenBackWhileAWorkerIsFree(t *testing.T) {
 	})
 }
 
-// A group that is ordered, or has limits, by key: a message that waits in a consumer would hold its key.
-func TestNothingIsTakenAheadByKey(t *testing.T) {
-	for _, prefetch := range []int{0, 100} {
-		r := &consumerRun{opts: &ConsumerOptions{Workers: 2, Prefetch: prefetch}, prefetch: prefetch, session: &Session{maxInFlight: 10_000}}
-		r.session.byKey.Store(true)
-		r.pace.perMessage = time.Microsecond
-		if n := r.prefetchLimit(time.Now()); n != 0 {
-			t.Errorf("%d messages are taken ahead with Prefetch %d", n, prefetch)
-		}
-	}
-}
-
 // Free workers of such a group ask together: a pop for the first one of them has all others wait for its answer.
 func TestFreeWorkersPopTogetherByKey(t *testing.T) {
 	for _, byKey := range []bool{true, false} {
@@ -389,8 +378,8 @@ func TestOthersGoOnBesideALongJobByKey(t *testing.T) {
 	})
 }
 
-// The group gets its first rule by key while the consumer runs.
-func TestNothingIsTakenAheadOnceKeysCount(t *testing.T) {
+// A broker of 0.10 sends this push for every key rule.
+func TestNothingIsTakenAheadOnceTheGroupMayHaveARate(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		b.hello.Features = protocol.Features
 		s, _ := timed(t, b, ConsumerOptions{Workers: 2, Prefetch: 10}, 10_000)

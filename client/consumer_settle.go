@@ -36,6 +36,7 @@ type settlement struct {
 	maxDelays []time.Duration // for each job, the longest allowed delay, if the broker reported one
 	entries   []AckEntry      // only for acks
 	ack       PendingAck
+	took      time.Duration
 }
 
 func (q *settler) init(r *consumerRun, send func(context.Context, *settlement)) {
@@ -93,7 +94,9 @@ func (q *settler) run() {
 		ctx, cancel := c.session.untilLost(q.r.settleCtx, answerTimeout)
 		stop := context.AfterFunc(c.session.ctx, cancel)
 		q.flushOutputs(ctx, c)
+		began := time.Now()
 		q.send(ctx, c)
+		c.took = time.Since(began)
 		stop()
 		cancel()
 		again := q.handleResults(c)
@@ -120,10 +123,13 @@ func (q *settler) flushOutputs(ctx context.Context, c *settlement) {
 // A request costs a flush and as much CPU time as several quick jobs. While at least fullRequest prefetched jobs are about
 // to run, a smaller request of acks therefore waits gatherOutcomesFor for their outcomes. A consumer that works
 // off a backlog with whole pops in advance waits until it has backlogRequest acks, even if its buffer is empty for the moment.
+// Acks also wait while so many handlers are running that another should return in that time, provided that the wait is
+// short beside a job: at most 1/slowJobWaits of it.
 const (
 	fullRequest       = 32
 	backlogRequest    = protocol.MaxPopMessages
 	gatherOutcomesFor = time.Millisecond
+	slowJobWaits      = 4
 )
 
 // expectsMore reports whether the next request should wait for more outcomes.
@@ -131,10 +137,14 @@ func (q *settler) expectsMore() bool {
 	r := q.r
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	switch n := len(q.queue); {
+	switch n, perJob := len(q.queue), r.pace.perMessage; {
 	case q != &r.acks, n == 0, n >= backlogRequest:
 		return false
+	case r.byKey() && !r.pace.full: // the next jobs of their keys may be waiting for these acks
+		return false
 	case n < fullRequest && len(r.buffer) >= fullRequest:
+		return true
+	case n < fullRequest && perJob >= slowJobWaits*gatherOutcomesFor && perJob <= time.Duration(r.numBusyWorkers)*gatherOutcomesFor:
 		return true
 	}
 	// Under a low limit on leases, the next pop may need these acks.
@@ -262,6 +272,9 @@ func (q *settler) handleResults(c *settlement) (again bool) {
 	r := q.r
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if q == &r.acks {
+		r.pace.acked(c.took)
+	}
 	var repeat []*job
 	for i, j := range c.jobs {
 		j.settling = false

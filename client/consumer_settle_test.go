@@ -451,3 +451,41 @@ func TestShutdownDoesNotWaitForMoreOutcomes(t *testing.T) {
 		}
 	})
 }
+
+func TestAckOfASlowJobWaitsOnlyWhileAnotherIsAboutToEnd(t *testing.T) {
+	const each = 10 * time.Millisecond
+	for name, c := range map[string]struct {
+		others int
+		byKey  bool
+		wait   time.Duration
+	}{
+		"a lone job":    {},
+		"a few others":  {others: 8},
+		"many others":   {others: 16, wait: gatherOutcomesFor},
+		"a key follows": {others: 16, byKey: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T, b *fakeBroker) {
+				s := stageFor(t, b, ConsumerOptions{Workers: 20, Prefetch: -1})
+				s.byKey = c.byKey
+				s.run(func(_ context.Context, d *Delivery) error {
+					if text(d) == "other" {
+						time.Sleep(each)
+					}
+					time.Sleep(each)
+					return nil
+				})
+				began := time.Now()
+				s.give(append(slices.Repeat([]string{"other"}, c.others), "first")...)
+				acked := len(s.acked())
+				if took := time.Since(began); took != each+c.wait {
+					t.Errorf("the ack has waited for %v, want %v", took-each, c.wait)
+				}
+				for acked <= c.others {
+					acked += len(s.acked())
+				}
+				ok(t, s.stop())
+			})
+		})
+	}
+}

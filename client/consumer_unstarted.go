@@ -92,7 +92,7 @@ func (r *consumerRun) learnLossLimit(ctx context.Context, s *Session) {
 	switch {
 	case r.opts.Prefetch > 0 || r.batchWait > 0:
 		r.askForLossLimit(ctx, s)
-	case r.opts.Prefetch == 0 && !s.byKey.Load():
+	case r.opts.Prefetch == 0 && !s.mayHaveRates.Load():
 		go r.askForLossLimit(s.ctx, s)
 	}
 }

@@ -15,7 +15,8 @@ const upgradeAdvice = "upgrade the broker"
 func TestDialRefusesABrokerThatLacksAFeatureOf010(t *testing.T) {
 	const situational = protocol.FeatureLogin | protocol.FeatureCluster | protocol.FeatureRelayed | protocol.FeatureWills |
 		protocol.FeatureStoresResults
-	const newer = protocol.FeatureListIDs | protocol.FeatureExpiringTopics | protocol.FeaturePrograms | protocol.FeatureSignalValues
+	const newer = protocol.FeatureListIDs | protocol.FeatureExpiringTopics | protocol.FeaturePrograms | protocol.FeatureSignalValues |
+		protocol.FeatureUnratedKeys | protocol.FeatureStandbys
 	for rest := protocol.Features; rest != 0; rest &= rest - 1 {
 		bit := bits.TrailingZeros64(rest)
 		bubble(t, func(t *testing.T, b *fakeBroker) {

@@ -80,6 +80,7 @@ type Session struct {
 	maxInvisible     time.Duration // the longest lease that the group allows
 	maxInFlight      int           // the group's lease limit per queue; 0 if the broker does not report it
 	byKey            atomic.Bool   // the group orders or limits messages by key
+	mayHaveRates     atomic.Bool   // the group or a key has a rate, or the broker does not say
 	collecting       atomic.Bool   // a free worker of its consumer waits for a batch to fill
 	reclaimed        []Reclaimed
 	slots            popSlots
@@ -234,7 +235,8 @@ func newSession(c *Client, request *protocol.RegisterRequest, answer *protocol.R
 		aliveAt:       sentAt,
 		groupVersion:  answer.GroupVersion,
 	}
-	s.byKey.Store(answer.ByKey == protocol.KeysUsed)
+	s.byKey.Store(answer.ByKey >= protocol.KeysUsed)
+	s.mayHaveRates.Store(answer.ByKey == protocol.KeysUsed)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.reclaimed = reclaimed(s, request, answer, sentAt)
 	return s

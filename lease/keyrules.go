@@ -30,7 +30,8 @@ func (r KeyRules) none() bool {
 // keyedGroup holds the rules of a group that has ordering, fairness, key limits or a rate.
 type keyedGroup struct {
 	KeyRules
-	own map[uint64]ownLimit // limits of individual keys, by key hash
+	own         map[uint64]ownLimit // limits of individual keys, by key hash
+	numOwnRates int                 // how many of those limits have a rate
 
 	startedSub uint32 // slot of the subscription that got the newest start under Rate; derived
 }
@@ -54,6 +55,12 @@ func (g *keyedGroup) limitOf(hash uint64) KeyLimit {
 
 // HasKeyRules reports whether a group has ordering, fairness, key limits or a rate.
 func (t *Table) HasKeyRules(group uint32) bool { return t.keyedGroups[group] != nil }
+
+// HasRates reports whether a group, or one of its keys, has a rate.
+func (t *Table) HasRates(group uint32) bool {
+	g := t.keyedGroups[group]
+	return g != nil && (g.Rate.Starts != 0 || g.PerSecond != NoLimit || g.numOwnRates > 0)
+}
 
 // HoldsDead reports whether a dead letter blocks its key in a group.
 func (t *Table) HoldsDead(group uint32) bool {
@@ -82,9 +89,9 @@ func (t *Table) SetKeyRules(group uint32, rules KeyRules) {
 // ApplyKeyLimit applies a KEY_LIMIT record, which sets or deletes the limit of one key.
 func (t *Table) ApplyKeyLimit(r *codec.KeyLimit) {
 	g, hash := t.keyedGroups[r.Group], codec.TagHash(string(r.Key))
-	_, known := ownLimit{}, false
+	old, known := ownLimit{}, false
 	if g != nil {
-		_, known = g.own[hash]
+		old, known = g.own[hash]
 	}
 	switch {
 	case r.Op == codec.OpDelete && known:
@@ -99,11 +106,17 @@ func (t *Table) ApplyKeyLimit(r *codec.KeyLimit) {
 			t.keyLimits++
 			t.keyLimitBytes += int64(len(r.Key))
 		}
+		if r.PerSecond != NoLimit {
+			g.numOwnRates++
+		}
 		g.own[hash] = ownLimit{KeyLimit{r.Running, r.PerSecond}, string(r.Key)}
 	default:
 		t.violate("limit of key %q of group %d: operation %d is unknown or deletes a limit that does not exist",
 			r.Key, r.Group, r.Op)
 		return
+	}
+	if known && old.PerSecond != NoLimit {
+		g.numOwnRates--
 	}
 	t.dropKeyedGroupIfUnused(r.Group)
 	if k := t.keys.find(r.Group, hash); k != 0 {

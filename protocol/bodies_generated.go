@@ -867,6 +867,10 @@ func (m *GiveUpQueuesRequest) Decode(b []byte) error {
 // Append appends the encoded body to dst.
 func (m *GroupByKey) Append(dst []byte) []byte {
 	dst = appendU64(dst, m.Session)
+	if !m.Unrated {
+		return dst
+	}
+	dst = appendBool(dst, m.Unrated)
 	return dst
 }
 
@@ -874,6 +878,14 @@ func (m *GroupByKey) Append(dst []byte) []byte {
 func (m *GroupByKey) Decode(b []byte) error {
 	r := reader{b: b, body: "GROUP_BY_KEY push"}
 	m.Session = r.u64("session")
+	if len(r.b) == 0 {
+		m.Unrated = false
+	} else {
+		m.Unrated = r.bool("unrated")
+		if !m.Unrated {
+			r.fail(Invalid, "unrated", 0, "is present but false")
+		}
+	}
 	return r.done()
 }
 

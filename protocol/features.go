@@ -76,6 +76,9 @@ const (
 	// FeatureGroupByKey: the broker pushes GROUP_BY_KEY.
 	FeatureGroupByKey uint64 = 1 << 23
 
+	// FeatureUnratedKeys: RegisterAnswer.ByKey may be KeysUnrated, and GROUP_BY_KEY may end with GroupByKey.Unrated.
+	FeatureUnratedKeys uint64 = 1 << 51
+
 	// FeatureAnswersRevoked: after LEASE_CHANGED has ended a lease in a group with key rules, the client acks or
 	// releases the message as soon as its handler has returned. The broker can therefore hold the key until then.
 	FeatureAnswersRevoked uint64 = 1 << 35
@@ -227,5 +230,5 @@ const (
 		FeatureCancel | FeatureLeaseChanged | FeatureProgress | FeatureLogin | FeatureFilterDiffers | FeatureOwnLengths | FeatureResume | FeatureByKey | FeatureAssigned |
 		FeatureAnswersRevoked |
 		FeaturePrefetchRevoked | FeatureKeyOrder |
-		FeatureStalled | FeatureGroupByKey
+		FeatureStalled | FeatureGroupByKey | FeatureUnratedKeys
 )

@@ -6,7 +6,8 @@ type KeyUse uint8
 const (
 	KeysNotTold KeyUse = 0 // the answer omits the field, because the connection lacks FeatureByKey
 	KeysUnused  KeyUse = 1
-	KeysUsed    KeyUse = 2
+	KeysUsed    KeyUse = 2 // the client must not prefetch
+	KeysUnrated KeyUse = 3 // the rules have no rate, so the client may prefetch briefly; only with FeatureUnratedKeys
 )
 
 // SetKeyLimitRequest sets the limits of one order key in a group, which override the group's limits. The answer has no
@@ -47,12 +48,13 @@ type ListKeysAnswer struct {
 // MaxListedKeys is the maximum number of keys without their own limits in a LIST_KEYS answer.
 const MaxListedKeys = 100
 
-// GroupByKey is pushed when a session pops and its group has gained ordering or limits by key since the session began.
-// The client should stop prefetching, because a prefetched message occupies its key. The push needs FeatureGroupByKey.
+// GroupByKey is pushed when a session pops and its group has key rules that the client may not know of. The client
+// should stop prefetching, unless Unrated is set. The push needs FeatureGroupByKey.
 //
-//wire:layout "GROUP_BY_KEY push" Session
+//wire:layout "GROUP_BY_KEY push" Session Unrated:optional
 type GroupByKey struct {
 	Session uint64
+	Unrated bool // as KeysUnrated; only with FeatureUnratedKeys
 }
 
 // Validate checks names and bounds.

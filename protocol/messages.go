@@ -84,7 +84,7 @@ type RegisterAnswer struct {
 	// MaxInFlight is the maximum number of leases that the group may have in one queue. It is 0 without
 	// FeatureInFlight.
 	MaxInFlight uint32
-	// ByKey reports whether the group has ordering or limits by key. Consumers of such a group do not prefetch, because
+	// ByKey reports whether the group has ordering or limits by key. Consumers of such a group prefetch little, because
 	// a prefetched message would occupy its key.
 	ByKey KeyUse
 }

@@ -102,6 +102,7 @@ var featureNames = map[uint64]string{
 	FeatureRelayed:         "RELAYED",
 	FeatureStalled:         "STALLED",
 	FeatureGroupByKey:      "GROUP_BY_KEY",
+	FeatureUnratedKeys:     "UNRATED_KEYS",
 	FeatureRuns:            "RUNS",
 	FeatureAnswersRevoked:  "ANSWERS_REVOKED",
 }

@@ -28,10 +28,12 @@ type sessions struct {
 }
 
 type sessionState struct {
-	id            uint64 // 0 if the slot is free
-	gate          uint64 // end of the SESSION_START record
-	acked         uint64 // messages acked since the broker started
-	knowsKeyRules bool   // the session has been informed that its group has order or limits by key
+	id    uint64 // 0 if the slot is free
+	gate  uint64 // end of the SESSION_START record
+	acked uint64 // messages acked since the broker started
+	// keyUse is what the session was last told about its group's key rules, and toldOn is the connection.
+	keyUse protocol.KeyUse
+	toldOn *Conn
 }
 
 // fenceSession ends a session as a newer registration of its consumer id would.
@@ -191,11 +193,24 @@ func (ss *sessions) add(s *heartbeat.Session, gate uint64, nowMs int64) {
 // countAcked counts n messages that the session in a slot has finished.
 func (ss *sessions) countAcked(slot uint32, n uint64) { ss.bySlot[slot].acked += n }
 
-// announceKeyRules informs a session, once, if its group has got its first key rule after the session began.
-func (ss *sessions) announceKeyRules(slot, group uint32) {
-	if s := &ss.bySlot[slot]; !s.knowsKeyRules && ss.State.Leases.HasKeyRules(group) {
-		s.knowsKeyRules = true
-		ss.notify(s.id, protocol.OpGroupByKey, &protocol.GroupByKey{Session: s.id})
+// keyUseOf describes the key rules of a group for a connection with the given features.
+func (ss *sessions) keyUseOf(group uint32, features uint64) protocol.KeyUse {
+	switch {
+	case !ss.State.Leases.HasKeyRules(group):
+		return protocol.KeysUnused
+	case features&protocol.FeatureUnratedKeys == 0 || ss.State.Leases.HasRates(group):
+		return protocol.KeysUsed
+	}
+	return protocol.KeysUnrated
+}
+
+// announceKeyRules informs the session of a pop if its group's key rules have changed. It repeats that on a new
+// connection, because a push can be lost with the old one.
+func (ss *sessions) announceKeyRules(w *Pop) {
+	s, use := &ss.bySlot[w.sessSlot], ss.keyUseOf(w.group, w.conn.Features)
+	if use != protocol.KeysUnused && (use != s.keyUse || w.conn != s.toldOn) {
+		s.keyUse, s.toldOn = use, w.conn
+		ss.notify(s.id, protocol.OpGroupByKey, &protocol.GroupByKey{Session: s.id, Unrated: use == protocol.KeysUnrated})
 	}
 }
 
@@ -211,10 +226,8 @@ func (ss *sessions) describeSession(o *Request, s *heartbeat.Session) {
 		a.MaxInFlight = g.Rules.MaxInFlight
 	}
 	if a.ByKey = protocol.KeysNotTold; o.Features&protocol.FeatureByKey != 0 {
-		if a.ByKey = protocol.KeysUnused; ss.State.Leases.HasKeyRules(s.Group) {
-			a.ByKey = protocol.KeysUsed
-			ss.bySlot[s.Slot].knowsKeyRules = true
-		}
+		a.ByKey = ss.keyUseOf(s.Group, o.Features)
+		ss.bySlot[s.Slot].keyUse, ss.bySlot[s.Slot].toldOn = a.ByKey, o.Conn
 	}
 	o.Session = s.ID
 }
@@ -286,7 +299,7 @@ func (ss *sessions) endSession(id uint64, cause codec.EndCause) {
 	}
 	ss.stalls.sessionEnded(&s)
 	ss.Tasks.SessionEnded(id, nowMs)
-	ss.bySlot[s.Slot].id = 0
+	ss.bySlot[s.Slot].id, ss.bySlot[s.Slot].toldOn = 0, nil
 	ss.front.SessionEnded(id, endReason(cause))
 }
 
