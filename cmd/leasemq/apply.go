@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"strings"
 
 	"github.com/goccy/go-yaml"
@@ -48,6 +49,7 @@ var manifestSyntax = manifest.Syntax{
 
 func (a *app) applyCommand() *cobra.Command {
 	var dryRun bool
+	var previous string
 	var options manifest.PlanOptions
 	c := &cobra.Command{
 		Use:   "apply FILE|-",
@@ -71,10 +73,20 @@ broker refuses a change, the command stops there. It is safe to run it again.
 	}
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "print the changes without making them")
 	c.Flags().BoolVar(&options.PruneSchedules, "prune-schedules", false, "delete all schedules that the file does not have")
+	c.Flags().BoolVar(&options.KeepQueues, "keep-queues", false,
+		"let a topic keep more queues than the file says, unless the file says 1")
+	c.Flags().StringVar(&previous, "previous", "",
+		"`FILE` that was applied before, if it exists; remove each max-age and max-size that only that file has set")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		m, err := a.readManifest(args[0])
 		if err != nil {
 			return usageError{err}
+		}
+		if previous != "" {
+			options.Previous, err = a.readManifest(previous)
+			if err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return usageError{err}
+			}
 		}
 		return a.connects(func(ctx context.Context, conn *client.Client, _ []string) error {
 			return a.apply(ctx, conn, m, options, dryRun)

@@ -327,3 +327,36 @@ func TestExportLeavesOutAFilterWhoseTagsAreUnknown(t *testing.T) {
 		}
 	})
 }
+
+func TestApplyRemovesTheLimitsOfThePreviousFile(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		const mistaken = "topics: {kept: {max-age: 1m}, dropped: {max-size: 1GB}, stated: {max-age: 1m}, by-hand: {max-age: 1m}, deleted: {max-age: 1m}}"
+		b := newBroker(t)
+		applied(t, b, mistaken, "--previous", t.TempDir()+"/missing")
+		at(t, b, "", "topic", "update", "by-hand", "--max-age", "2h")
+		at(t, b, "", "topic", "delete", "deleted", "--yes")
+		got := applied(t, b, "topics: {kept: {}, stated: {max-age: 3h}, by-hand: {}}", "--previous", writeConfig(t, mistaken)).stdout
+		const want = "updated topic kept\n  max-age: 1m -> 0\nupdated topic stated\n  max-age: 1m -> 3h\nupdated topic dropped\n  max-size: 1GB -> 0\n"
+		if got != want {
+			t.Errorf("got\n%swant\n%s", got, want)
+		}
+		if got := applied(t, b, "{}", "--previous", writeConfig(t, "topics: {stated: {max-age: 3h}}")).stdout; !strings.Contains(got, "3h -> 0") {
+			t.Errorf("a file without definitions gives %q", got)
+		}
+	})
+}
+
+func TestApplyCanKeepTheQueuesThatAWorkerHasCreated(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		at(t, b, "", "topic", "create", "orders")
+		r := applied(t, b, "topics: {orders: {queues: 4, max-age: 30d}}", "--keep-queues")
+		if strings.Contains(r.stdout, "queues") || !strings.Contains(r.stdout, "max-age") || !strings.Contains(r.stderr, "keeps its 8 queues") {
+			t.Errorf("apply printed %q and %q", r.stdout, r.stderr)
+		}
+		r = leasemq(t, nil, "apply", writeConfig(t, "topics: {orders: {queues: 1}}"), "--keep-queues", "--addr", b.Addr)
+		if r.code != exitUsage {
+			t.Errorf("one queue stands for an order, but: %+v", r)
+		}
+	})
+}

@@ -74,6 +74,12 @@ func (p *Plan) Apply(ctx context.Context) error {
 type PlanOptions struct {
 	// PruneSchedules deletes the schedules that the manifest does not have. Otherwise a warning names them.
 	PruneSchedules bool
+	// KeepQueues lets a topic keep more queues than the manifest says. It does not apply if the manifest says 1, because
+	// one queue stands for a total order.
+	KeepQueues bool
+	// Previous is the manifest that was applied before, or nil. The limits that it has set on topics are removed, unless
+	// the manifest states them or they have been changed since.
+	Previous *Manifest
 }
 
 // NewPlan compares a manifest with a broker, and changes nothing. It returns an *InvalidError if the manifest cannot be
@@ -84,7 +90,11 @@ func NewPlan(ctx context.Context, b Broker, m *Manifest, o PlanOptions) (*Plan, 
 		return nil, err
 	}
 	p := planner{Plan: Plan{broker: b}, client: b.Client, syntax: m.syntax, topics: topics}
-	for _, t := range m.topics {
+	for _, t := range p.withoutLimitsOf(o.Previous, m.topics) {
+		if have := topics[t.name].queues; o.KeepQueues && 1 < t.queues && t.queues < have {
+			p.warn("topic %s keeps its %d queues, because that number cannot be reduced to %d", t.name, have, t.queues)
+			t.queues = have
+		}
 		p.planTopic(t)
 	}
 	for _, g := range m.groups {
@@ -143,6 +153,29 @@ func (p *planner) warn(format string, args ...any) {
 func isDeadLetterTopic(name string) bool { return strings.HasPrefix(name, protocol.DeadLetterPrefix) }
 
 const noDeadLetterTopic = "the broker creates that topic with its first dead letter; apply the file again then"
+
+// withoutLimitsOf returns topics with the further rules that remove the limits of a previous manifest.
+func (p *planner) withoutLimitsOf(previous *Manifest, topics []topic) []topic {
+	if previous == nil {
+		return topics
+	}
+	topics = slices.Clone(topics)
+	for _, old := range previous.topics {
+		have := p.topics[old.name].rules
+		for _, rule := range old.rules {
+			if x := protocol.TopicRuleNumbered(rule.Number); !x.IsLimit() || rule.Value == 0 || x.Get(&have) != rule.Value {
+				continue
+			}
+			i := slices.IndexFunc(topics, func(t topic) bool { return t.name == old.name })
+			if i < 0 {
+				i, topics = len(topics), append(topics, topic{entry: old.entry})
+			}
+			// A stated value comes later, and so overrides the 0.
+			topics[i].rules = append([]protocol.TopicRuleValue{{Number: rule.Number}}, topics[i].rules...)
+		}
+	}
+	return topics
+}
 
 func (p *planner) planTopic(t topic) {
 	c := Change{Action: update, Kind: "topic", Name: t.name}
