@@ -28,18 +28,20 @@ answer.`,
 	c.Flags().BoolVar(&ready, "ready", false,
 		"request /readyz instead, which reports whether the broker accepts all requests")
 	c.Flags().BoolVar(&container, "container", false,
-		"if the container runs a gateway, a worker or a relay, check that program instead; one without an HTTP port passes")
+		"check the container's program, which may also be a standby, a gateway, a worker or a relay, at the port that its "+
+			"flags and settings name; one without an HTTP port passes")
 	c.Flags().String("http", "", "`HOST:PORT` to connect to (default: the broker's setting)")
 	c.Flags().Bool("http-tls", false, "use HTTPS (default: the broker's setting)")
 	configFlag(c.Flags())
 	c.RunE = a.does(func(ctx context.Context, _ []string) error {
 		s := a.gatherSettings(c.Flags(), a.configFile(c.Flags()))
-		if addr, isOther := healthAddrOf(containerCommand()); container && isOther {
-			if addr == "" {
+		if container && !c.Flags().Changed("http") {
+			if addr, isTLS, isKnown := a.healthPortOf(containerCommand()); isKnown && addr == "" {
 				a.note("leasemq: the container's program has no HTTP port to check")
 				return nil
+			} else if isKnown {
+				s.http, s.httpTLS = addr, isTLS
 			}
-			s.http, s.httpTLS = addr, false
 		}
 		if s.http == "" {
 			return usageError{errors.New("the broker has no HTTP port: it needs the setting 'http'")}

@@ -33,21 +33,29 @@ func TestHealth(t *testing.T) {
 
 func TestTheHealthCheckOfAContainerFindsThePortOfItsProgram(t *testing.T) {
 	t.Parallel()
-	const ofTheBroker = "the broker's setting"
+	const unknown, ofTheImage = "unknown", "127.0.0.1:7652"
 	for command, want := range map[string]string{
-		"leasemq broker":                      ofTheBroker,
-		"leasemq broker --data work":          ofTheBroker,
-		"leasemq standby":                     ofTheBroker,
-		"/sbin/init":                          ofTheBroker,
-		"leasemq-gateway --addr mq:7650":      "",
-		"leasemq-gateway --http 0.0.0.0:8082": "0.0.0.0:8082",
+		"leasemq broker":                                              ofTheImage,
+		"leasemq broker --data work":                                  ofTheImage,
+		"leasemq broker --listen-anywhere --http :9000":               "127.0.0.1:9000",
+		"leasemq -o json broker --http-tls":                           ofTheImage + " with TLS",
+		"leasemq broker --config " + writeConfig(t, "http-tls: true"): ofTheImage + " with TLS",
+		"leasemq broker --http=":                                      "",
+		"leasemq standby":                                             ofTheImage,
+		"leasemq standby --addr main:7651 --tls --http=:9000":         "127.0.0.1:9000",
+		"/sbin/init":                     unknown,
+		"leasemq-gateway --addr mq:7650": "",
+		"leasemq-gateway --listen-anywhere --http 0.0.0.0:8082":      "0.0.0.0:8082",
 		"/sbin/docker-init -- /usr/bin/leasemq-gateway --http=:8082": "127.0.0.1:8082",
 		"leasemq outbox relay --health :7655":                        "127.0.0.1:7655",
 		"leasemq work --topic t -- ./job --health :1":                "",
 	} {
-		got, isOther := healthAddrOf(strings.Fields(command))
-		if !isOther {
-			got = ofTheBroker
+		a := &app{env: []string{"LEASEMQ_DATA=/var/lib/leasemq", "LEASEMQ_HTTP=" + ofTheImage}}
+		got, isTLS, isKnown := a.healthPortOf(strings.Fields(command))
+		if !isKnown {
+			got = unknown
+		} else if isTLS {
+			got += " with TLS"
 		}
 		if got != want {
 			t.Errorf("%s: got %q, want %q", command, got, want)

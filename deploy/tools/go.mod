@@ -4,6 +4,8 @@ go 1.26.4
 
 tool github.com/goreleaser/nfpm/v2/cmd/nfpm
 
+require golang.org/x/crypto/x509roots/fallback v0.0.0-20261222204925-9fdfd382df7f
+
 require (
 	charm.land/lipgloss/v2 v2.0.4 // indirect
 	dario.cat/mergo v1.0.2 // indirect
