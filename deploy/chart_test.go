@@ -3,8 +3,10 @@ package deploy
 import (
 	"bytes"
 	"fmt"
+	"io/fs"
 	"maps"
 	"os/exec"
+	"path/filepath"
 	"reflect"
 	"regexp"
 	"slices"
@@ -23,6 +25,8 @@ const (
 	everything = "nodes=5,tls.existingSecret=tls,users.existingSecret=admin,api.enabled=true,settings.retention=7d," +
 		"definitions.topics.orders.queues=4,gateway.enabled=true,gateway.keysSecret=keys,monitoring.podMonitor.enabled=true," +
 		"monitoring.alerts.enabled=true,monitoring.dashboard.enabled=true"
+	standby  = "standby.source=main:7651,users.open=true"
+	promoted = standby + ",standby.promote=true"
 )
 
 // helm runs a command on the chart. It returns the standard output, or the standard error in the error.
@@ -57,9 +61,10 @@ func parseObjects(t *testing.T, text string) objects {
 	return all
 }
 
+// render returns the objects of a release in an empty namespace.
 func render(t *testing.T, release, values string) objects {
 	t.Helper()
-	text, err := helm(t, values, "template", release, "--namespace", "shop")
+	text, err := objects{}.template(t, release, values)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,7 +95,7 @@ func brokerVariables(set any) map[string]string {
 
 func TestChartPassesLint(t *testing.T) {
 	t.Parallel()
-	for _, values := range []string{"nodes=1", everything, "standby.source=main:7651", "standby.source=main:7651,standby.promote=true"} {
+	for _, values := range []string{"nodes=1", everything, standby, promoted} {
 		if _, err := helm(t, values, "lint", "--strict"); err != nil {
 			t.Errorf("%s: %v", values, err)
 		}
@@ -136,8 +141,18 @@ func TestManifestsAgreeWithTheChart(t *testing.T) {
 	}
 	// These remove the defaults that only the chart spells out.
 	defaults := strings.NewReplacer(" scheme:HTTP]", "]", "<nil>", "false")
-	for file, values := range map[string]string{"kubernetes.yaml": "nodes=1", "kubernetes-cluster.yaml": "nodes=3"} {
-		rendered, plain := render(t, "leasemq", values), parseObjects(t, read(t, "deploy/"+file))
+	for _, c := range []struct{ file, deletedLines, values string }{
+		{"kubernetes.yaml", "choose", "nodes=1"},
+		{"kubernetes.yaml", "choose|login", "users.open=true"},
+		{"kubernetes-cluster.yaml", "choose", "nodes=3"},
+		{"kubernetes-cluster.yaml", "choose|login", "nodes=3,users.open=true"},
+	} {
+		file, text := c.file, read(t, "deploy/"+c.file)
+		if label, _ := field(parseObjects(t, text)["StatefulSet leasemq"], "metadata.labels.leasemq/refused").(string); !strings.Contains(label, " ") {
+			t.Errorf("Kubernetes would accept %s before the operator has chosen", file)
+		}
+		text = regexp.MustCompile(`(?m)^.*# (`+c.deletedLines+`)\n`).ReplaceAllString(text, "")
+		rendered, plain := render(t, "leasemq", c.values), parseObjects(t, text)
 		for name, object := range plain {
 			paths := compared[strings.Fields(name)[0]]
 			if paths == nil || rendered[name] == nil {
@@ -172,11 +187,29 @@ func TestTwoReleasesShareNoNameAndNoPod(t *testing.T) {
 	}
 }
 
+// A link would break a copy of the chart's folder, and Flux drops links.
+func TestChartHasCopiesInsteadOfLinks(t *testing.T) {
+	t.Parallel()
+	for _, file := range []string{"prometheus/alerts.yml", "prometheus/gateway-alerts.yml", "prometheus/standby-alerts.yml", "grafana/leasemq.json"} {
+		if read(t, "deploy/"+file) != read(t, chart+"/files/"+filepath.Base(file)) {
+			t.Errorf("the chart's copy is out of date: cp deploy/%s %s/files", file, chart)
+		}
+	}
+	if err := filepath.WalkDir(chart, func(path string, entry fs.DirEntry, err error) error {
+		if err == nil && entry.Type()&fs.ModeSymlink != 0 {
+			t.Errorf("%s is a link", path)
+		}
+		return err
+	}); err != nil {
+		t.Fatal(err)
+	}
+}
+
 func TestChartUsesTheShippedAlertsAndDashboard(t *testing.T) {
 	t.Parallel()
 	for values, files := range map[string][]string{
 		everything: {"alerts.yml", "gateway-alerts.yml"},
-		"standby.source=main:7651,monitoring.alerts.enabled=true": {"standby-alerts.yml"},
+		standby + ",monitoring.alerts.enabled=true": {"standby-alerts.yml"},
 	} {
 		var want []any
 		for _, file := range files {
@@ -208,10 +241,10 @@ func TestChartUsesTheShippedAlertsAndDashboard(t *testing.T) {
 func TestValuesReachTheBroker(t *testing.T) {
 	t.Parallel()
 	for values, want := range map[string][2]string{
-		"nodes=3,clusterDomain=example.test":             {"LEASEMQ_CLUSTER", "leasemq-2.leasemq-peers.shop.svc.example.test:7660"},
-		"standby.source=main:7651,standby.serverName=mq": {"LEASEMQ_SERVER_NAME", "mq"},
-		"persistence.size=1Gi":                           {"LEASEMQ_RETENTION_SIZE", "800MB"},
-		"persistence.size=2Ti":                           {"LEASEMQ_RETENTION_SIZE", "1600GB"},
+		"nodes=3,clusterDomain=example.test": {"LEASEMQ_CLUSTER", "leasemq-2.leasemq-peers.shop.svc.example.test:7660"},
+		standby + ",standby.serverName=mq":   {"LEASEMQ_SERVER_NAME", "mq"},
+		"persistence.size=1Gi":               {"LEASEMQ_RETENTION_SIZE", "800MB"},
+		"persistence.size=2Ti":               {"LEASEMQ_RETENTION_SIZE", "1600GB"},
 	} {
 		if got := brokerVariables(render(t, "leasemq", values)["StatefulSet leasemq"])[want[0]]; !strings.Contains(got, want[1]) {
 			t.Errorf("%s: %s is %q", values, want[0], got)
@@ -221,7 +254,7 @@ func TestValuesReachTheBroker(t *testing.T) {
 	if variable, isSet := brokerVariables(all["StatefulSet leasemq"])["LEASEMQ_RETENTION_SIZE"]; isSet {
 		t.Errorf("the variable %s overrides the setting", variable)
 	}
-	if file := fmt.Sprint(field(all["ConfigMap leasemq-settings"], "data")); !strings.Contains(file, "sessions: 2000000") || !strings.Contains(file, "shard: a") {
+	if file := fmt.Sprint(field(all["StatefulSet leasemq"], "spec.template.metadata.annotations.leasemq/settings")); !strings.Contains(file, "sessions: 2000000") || !strings.Contains(file, "shard: a") {
 		t.Errorf("the configuration is %s", file)
 	}
 }
@@ -229,7 +262,7 @@ func TestValuesReachTheBroker(t *testing.T) {
 // The chart's notes say that the standby is promoted, so no way of setting the value may skip the Job.
 func TestAnInstallAlsoPromotes(t *testing.T) {
 	t.Parallel()
-	job := render(t, "leasemq", "standby.source=main:7651,standby.promote=true")["Job leasemq-promote"]
+	job := render(t, "leasemq", promoted)["Job leasemq-promote"]
 	if hooks := field(job, "metadata.annotations").(map[string]any)["helm.sh/hook"]; hooks != "post-install,post-upgrade" {
 		t.Errorf("the Job runs at %v", hooks)
 	}
@@ -238,18 +271,121 @@ func TestAnInstallAlsoPromotes(t *testing.T) {
 func TestChartRefusesValuesThatCannotWork(t *testing.T) {
 	t.Parallel()
 	for values, says := range map[string]string{
-		"image.repository=":                               "name the image",
-		"nodes=2":                                         "nodes",
-		"replicas=3":                                      "replicas",
-		"settings.data=/tmp":                              "decided by the chart",
-		"nodes=3,standby.source=main:1":                   "a standby is one pod",
-		"extraEnv[0].name=LEASEMQ_CLUSTER":                "decided by the chart",
-		"nodes=3,settings.fsync=interval":                 "remove settings.fsync",
-		"api.enabled=true":                                "need a user",
-		"gateway.enabled=true,users.existingSecret=admin": "access keys",
+		"image.repository=":                          "name the image",
+		"nodes=2":                                    "nodes",
+		"replicas=3":                                 "replicas",
+		"settings.data=/tmp":                         "decided by the chart",
+		"nodes=3,standby.source=main:1":              "a standby is one pod",
+		"extraEnv[0].name=LEASEMQ_CLUSTER":           "decided by the chart",
+		"nodes=3,settings.fsync=interval":            "remove settings.fsync",
+		"users.open=true,users.existingSecret=admin": "no first user",
+		"standby.source=main:1":                      "inherits the users",
+		"api.enabled=true,users.open=true":           "need a user",
+		"gateway.enabled=true":                       "access keys",
 	} {
-		if _, err := helm(t, values, "template"); err == nil || !strings.Contains(err.Error(), says) {
+		if _, err := (objects{}).template(t, "leasemq", values); err == nil || !strings.Contains(err.Error(), says) {
 			t.Errorf("%s: %v", values, err)
 		}
+	}
+}
+
+func TestOnlyAnOpenBrokerHasNoLogin(t *testing.T) {
+	t.Parallel()
+	for values, hasLogin := range map[string]bool{"nodes=1": true, "users.open=true": false} {
+		all := render(t, "leasemq", values)
+		variables := brokerVariables(all["StatefulSet leasemq"])
+		for what, isThere := range map[string]bool{
+			"the first user":    variables["LEASEMQ_FIRST_USER"] != "",
+			"the metrics token": variables["LEASEMQ_METRICS_TOKEN_FILE"] != "",
+			"the password":      field(all["Secret leasemq-login"], "data.password") != nil,
+			"the test's login":  strings.Contains(fmt.Sprint(all["Pod leasemq-test"]), "leasemq-login"),
+			"the Job's login":   strings.Contains(fmt.Sprint(all["Job leasemq-definitions"]), "leasemq-login"),
+		} {
+			if isThere != hasLogin {
+				t.Errorf("%s: %s is there: %v", values, what, isThere)
+			}
+		}
+	}
+}
+
+func TestARenderWithoutTheClusterInventsNoSecret(t *testing.T) {
+	t.Parallel()
+	for values, needed := range map[string]string{
+		"nodes=1":                    "users.existingSecret",
+		"users.existingSecret=admin": "monitoring.existingSecret",
+		"users.open=true,nodes=3":    "cluster.existingSecret",
+	} {
+		if _, err := helm(t, values, "template"); !strings.Contains(fmt.Sprint(err), needed) {
+			t.Errorf("%s: %v", values, err)
+		}
+	}
+}
+
+// kubectl applies hooks as ordinary objects, and does not run a Job again.
+func TestTwoRendersDifferOnlyInTheirJob(t *testing.T) {
+	t.Parallel()
+	const values = everything + ",monitoring.existingSecret=token,cluster.existingSecret=secret"
+	var renders [2]objects
+	for i := range renders {
+		text, err := helm(t, values, "template", "leasemq")
+		if err != nil {
+			t.Fatal(err)
+		}
+		renders[i] = parseObjects(t, text)
+	}
+	var differing []string
+	for name, object := range renders[0] {
+		if kind := strings.Fields(name)[0]; kind == "Job" || kind == "Pod" || !reflect.DeepEqual(object, renders[1][name]) {
+			differing = append(differing, name)
+		}
+	}
+	if len(differing) != 1 || !strings.HasPrefix(differing[0], "Job leasemq-apply-") || renders[1][differing[0]] != nil {
+		t.Errorf("the Jobs, pods and differing objects are %v", differing)
+	}
+}
+
+func TestEveryRevisionHasTheHooksOfARollback(t *testing.T) {
+	t.Parallel()
+	for values, hooks := range map[string]string{
+		"nodes=3": "post-rollback",
+		"nodes=3,definitions.topics.orders.queues=4": "post-install,post-upgrade,post-rollback",
+	} {
+		all := render(t, "leasemq", values)
+		for name, want := range map[string]string{"Job leasemq-rollback": "pre-rollback", "Job leasemq-definitions": hooks, "ConfigMap leasemq-applied": hooks} {
+			if annotations, _ := field(all[name], "metadata.annotations").(map[string]any); annotations["helm.sh/hook"] != want {
+				t.Errorf("%s: %s has the annotations %v", values, name, annotations)
+			}
+		}
+		if args := fmt.Sprint(field(all["Job leasemq-rollback"], "spec.template.spec.containers.args")); !strings.Contains(args, "--to=3") {
+			t.Errorf("%s: the check has the arguments %s", values, args)
+		}
+	}
+}
+
+func TestAPodHasOnlyTheSettingsOfItsOwnTemplate(t *testing.T) {
+	t.Parallel()
+	set := render(t, "leasemq", "nodes=3,settings.retention=7d")["StatefulSet leasemq"]
+	if volumes := fmt.Sprint(field(set, "spec.template.spec.volumes")); strings.Contains(volumes, "configMap") {
+		t.Errorf("the pods share a ConfigMap: %s", volumes)
+	}
+	if field(set, "spec.updateStrategy.rollingUpdate.partition") != uint64(0) {
+		t.Error("a deleted pod can return with its old template")
+	}
+}
+
+func TestAStoppedReleaseRunsNoPod(t *testing.T) {
+	t.Parallel()
+	all := render(t, "leasemq", "nodes=3,stopped=true,definitions.topics.orders.queues=4")
+	if replicas := field(all["StatefulSet leasemq"], "spec.replicas"); replicas != uint64(0) || all["Job leasemq-definitions"] != nil {
+		t.Errorf("there are %v replicas, and the Job %v", replicas, all["Job leasemq-definitions"])
+	}
+}
+
+func TestASecretNeedsNoCA(t *testing.T) {
+	t.Parallel()
+	secret := map[string]any{"apiVersion": "v1", "kind": "Secret", "data": map[string]any{"tls.crt": "eA=="}}
+	text, err := objects{"Secret tls": secret}.template(t, "leasemq", everything)
+	if err != nil || strings.Contains(text, "ca.crt") {
+		t.Errorf("the release names ca.crt, or fails: %v", err)
 	}
 }

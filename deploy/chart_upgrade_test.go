@@ -47,7 +47,8 @@ func (all objects) serve(t *testing.T) string {
 	var groups []any
 	for version, kinds := range map[string][]string{
 		"v1":      {"Pod", "Secret", "PersistentVolumeClaim", "Service", "ConfigMap"},
-		"apps/v1": {"StatefulSet"}, "batch/v1": {"Job"}, "policy/v1": {"PodDisruptionBudget"}, "networking.k8s.io/v1": {"NetworkPolicy"},
+		"apps/v1": {"StatefulSet", "Deployment"}, "batch/v1": {"Job"}, "policy/v1": {"PodDisruptionBudget"}, "networking.k8s.io/v1": {"NetworkPolicy"},
+		"monitoring.coreos.com/v1": {"PodMonitor", "PrometheusRule"},
 	} {
 		group := "/api/v1"
 		if name, isNamed := strings.CutSuffix(version, "/v1"); isNamed {
@@ -84,16 +85,20 @@ func (all objects) serve(t *testing.T) string {
 	return file
 }
 
-// upgrade renders the release with new values, while all is installed.
-func (all objects) upgrade(t *testing.T, values string) (string, error) {
+// template renders a release with new values, while all is installed.
+func (all objects) template(t *testing.T, release, values string) (string, error) {
 	t.Helper()
-	return helm(t, values, "template", "leasemq", "--namespace", "shop", "--is-upgrade", "--dry-run=server",
+	return helm(t, values, "template", release, "--namespace", "shop", "--is-upgrade", "--dry-run=server",
 		"--disable-openapi-validation", "--kubeconfig", all.serve(t))
 }
 
 func TestChartRefusesDangerousChanges(t *testing.T) {
 	t.Parallel()
-	const standby, promoted = "standby.source=main:7651", "standby.source=main:7651,standby.promote=true"
+	const open = "users.open=true" // it leaves the same annotations as the default of version 0.10
+	scaledTo := func(replicas int) func(objects) {
+		return func(all objects) { field(all["StatefulSet leasemq"], "spec").(map[string]any)["replicas"] = replicas }
+	}
+	leftClaims := func(all objects) { all.add("PersistentVolumeClaim", "data-leasemq-2", map[string]any{}) }
 	without := func(key string) func(objects) { return func(all objects) { delete(all, key) } }
 	promotion := func(status string) func(objects) {
 		return func(all objects) { all.add("Job", "leasemq-promote", map[string]any{status: 1}) }
@@ -104,32 +109,44 @@ func TestChartRefusesDangerousChanges(t *testing.T) {
 		refusal       string // empty if the change is allowed
 		canConfirm    bool
 	}{
-		"a new setting":     {before: "nodes=3", after: "nodes=3,settings.retention=7d"},
-		"growth":            {before: "nodes=1", after: "nodes=3"},
-		"the first user":    {before: "nodes=1", after: "users.existingSecret=admin"},
-		"three to one":      {before: "nodes=3", after: "nodes=1", refusal: "cannot become a single broker"},
-		"five to three":     {before: "nodes=5", after: "nodes=3", refusal: "still counts 5 nodes", canConfirm: true},
-		"another name":      {before: "nodes=1", after: "fullnameOverride=other", refusal: "empty volumes"},
-		"another selector":  {before: "nodes=3", after: "nodes=3,nameOverride=mq", refusal: "Keep nameOverride"},
-		"another size":      {before: "nodes=1", after: "persistence.size=60Gi", refusal: "cannot change the volumes"},
-		"another secret":    {before: "nodes=3", after: "nodes=3,cluster.existingSecret=other", refusal: "could not join", canConfirm: true},
-		"other segments":    {before: "nodes=3", after: "nodes=3,settings.segment-size=64MiB", refusal: "segment-size", canConfirm: true},
-		"TLS on":            {before: "nodes=1", after: "tls.existingSecret=tls", refusal: "port 7650", canConfirm: true},
-		"TLS off":           {before: "tls.existingSecret=tls", after: "nodes=1", refusal: "port 7651", canConfirm: true},
-		"users off":         {before: "users.existingSecret=admin", after: "nodes=1", refusal: "keeps its users", canConfirm: true},
-		"broker to standby": {before: "nodes=1", after: standby, refusal: "a standby cannot take over"},
-		"standby to broker": {before: standby, after: "nodes=1", refusal: "standby.promote=true"},
-		"a promotion":       {before: promoted, event: promotion("succeeded"), after: "tls.existingSecret=tls,settings.segment-size=64MiB"},
-		"an old promotion":  {before: promoted, event: without("Job leasemq-promote"), after: "nodes=1"},
+		"a new setting":               {before: "nodes=3", after: "nodes=3,settings.retention=7d"},
+		"growth":                      {before: "nodes=1", after: "nodes=3"},
+		"the first user":              {before: open, after: "users.existingSecret=admin"},
+		"still open":                  {before: open, after: open},
+		"an unasked login":            {before: open, after: "nodes=1", refusal: "users.open=true", canConfirm: true},
+		"a forgotten Secret":          {before: "users.existingSecret=admin", after: "nodes=1", refusal: "has data already"},
+		"a deleted password":          {before: "nodes=1", event: without("Secret leasemq-login"), after: "nodes=1", refusal: "has data already"},
+		"a second install":            {before: "nodes=1", event: without("StatefulSet leasemq"), after: "nodes=1"},
+		"a login on an open volume":   {before: open, event: without("StatefulSet leasemq"), after: "nodes=1", refusal: "has data already"},
+		"a password for a copy":       {before: promoted, event: promotion("succeeded"), after: "nodes=1", refusal: "has data already"},
+		"growth after a rollback":     {before: "nodes=1", event: leftClaims, after: "nodes=3"},
+		"a stop while a node is down": {before: "nodes=3", event: without("Pod leasemq-0"), after: "nodes=3,stopped=true"},
+		"still stopped":               {before: "stopped=true", after: "stopped=true,settings.retention=7d"},
+		"a start":                     {before: "stopped=true", after: "nodes=1", refusal: "is stopped", canConfirm: true},
+		"a start after kubectl scale": {before: "nodes=1", event: scaledTo(0), after: "nodes=1", refusal: "is stopped", canConfirm: true},
+		"three to one":                {before: "nodes=3", after: "nodes=1", refusal: "cannot become a single broker"},
+		"five to three":               {before: "nodes=5", after: "nodes=3", refusal: "still counts 5 nodes", canConfirm: true},
+		"another name":                {before: "nodes=1", after: "fullnameOverride=other", refusal: "empty volumes"},
+		"another selector":            {before: "nodes=3", after: "nodes=3,nameOverride=mq", refusal: "Keep nameOverride"},
+		"another size":                {before: "nodes=1", after: "persistence.size=60Gi", refusal: "cannot change the volumes"},
+		"another secret":              {before: "nodes=3", after: "nodes=3,cluster.existingSecret=other", refusal: "could not join", canConfirm: true},
+		"other segments":              {before: "nodes=3", after: "nodes=3,settings.segment-size=64MiB", refusal: "segment-size", canConfirm: true},
+		"TLS on":                      {before: "nodes=1", after: "tls.existingSecret=tls", refusal: "port 7650", canConfirm: true},
+		"TLS off":                     {before: "tls.existingSecret=tls", after: "nodes=1", refusal: "port 7651", canConfirm: true},
+		"users off":                   {before: "users.existingSecret=admin", after: open, refusal: "keeps its users", canConfirm: true},
+		"broker to standby":           {before: "nodes=1", after: standby, refusal: "a standby cannot take over"},
+		"standby to broker":           {before: standby, after: open, refusal: "standby.promote=true"},
+		"a promotion":                 {before: promoted, event: promotion("succeeded"), after: open + ",tls.existingSecret=tls,settings.segment-size=64MiB"},
+		"an old promotion":            {before: promoted, event: without("Job leasemq-promote"), after: open},
 		"a failed promotion": {
-			before: promoted, event: promotion("failed"), after: "nodes=1", refusal: "has not succeeded", canConfirm: true,
+			before: promoted, event: promotion("failed"), after: open, refusal: "has not succeeded", canConfirm: true,
 		},
 		"a node is down": {
 			before: "nodes=3", event: without("Pod leasemq-0"), after: "nodes=3", refusal: "not ready: leasemq-0", canConfirm: true,
 		},
 		"the last node is down": {before: "nodes=3", event: without("Pod leasemq-2"), after: "nodes=3"},
 		"one node on three volumes": {
-			before: "nodes=3", event: without("StatefulSet leasemq"), after: "nodes=1", refusal: "earlier cluster",
+			before: "nodes=3", event: without("StatefulSet leasemq"), after: "nodes=1", refusal: "earlier cluster", canConfirm: true,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -138,7 +155,7 @@ func TestChartRefusesDangerousChanges(t *testing.T) {
 			if c.event != nil {
 				c.event(all)
 			}
-			_, err := all.upgrade(t, c.after)
+			_, err := all.template(t, "leasemq", c.after)
 			if (err == nil) != (c.refusal == "") || !strings.Contains(fmt.Sprint(err), c.refusal) {
 				t.Fatalf("got %v, want the refusal %q", err, c.refusal)
 			}
@@ -147,7 +164,7 @@ func TestChartRefusesDangerousChanges(t *testing.T) {
 				t.Fatalf("the confirmation is %q", confirmation)
 			}
 			if c.canConfirm {
-				if _, err := all.upgrade(t, c.after+","+confirmation); err != nil {
+				if _, err := all.template(t, "leasemq", c.after+","+confirmation); err != nil {
 					t.Errorf("with %s: %v", confirmation, err)
 				}
 			}
@@ -157,14 +174,14 @@ func TestChartRefusesDangerousChanges(t *testing.T) {
 
 func TestAnUpgradeKeepsTheGeneratedSecrets(t *testing.T) {
 	t.Parallel()
-	const values = "nodes=3,users.existingSecret=admin"
+	const values = "nodes=3"
 	before := installed(t, values)
-	text, err := before.upgrade(t, values)
+	text, err := before.template(t, "leasemq", values)
 	if err != nil {
 		t.Fatal(err)
 	}
 	after := parseObjects(t, text)
-	for name, key := range map[string]string{"Secret leasemq-cluster": "data.secret", "Secret leasemq-metrics": "data.token"} {
+	for name, key := range map[string]string{"Secret leasemq-cluster": "data.secret", "Secret leasemq-metrics": "data.token", "Secret leasemq-login": "data.password"} {
 		if old := field(before[name], key); old == nil || field(after[name], key) != old {
 			t.Errorf("%s has changed from %v to %v", name, old, field(after[name], key))
 		}

@@ -4,6 +4,8 @@
 #   leasemq topic create prompts
 #   leasemq group create inference --topic prompts --profile jobs
 #   kubectl apply -f keda.yaml
+#
+# For an open broker, delete the lines that end with "# login".
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -21,6 +23,8 @@ spec: # KEDA sets the number of replicas
       # Scaling down also stops busy workers. Set --finish-within above the longest job, and this period 15 s above it.
       terminationGracePeriodSeconds: 615
       enableServiceLinks: false # they would set LEASEMQ_ variables, which are settings
+      securityContext: {fsGroup: 65532} # login
+      volumes: [{name: login, secret: {secretName: leasemq-login, defaultMode: 288}}] # login
       containers:
         - name: worker
           image: inference
@@ -39,6 +43,9 @@ spec: # KEDA sets the number of replicas
             failureThreshold: 6
           env:
             - {name: LEASEMQ_ADDR, value: "leasemq:7650"} # this Service needs no --behind-proxy
+            - {name: LEASEMQ_USER, value: admin} # login
+            - {name: LEASEMQ_PASSWORD_FILE, value: /etc/leasemq-login/password} # login
+          volumeMounts: [{name: login, mountPath: /etc/leasemq-login, readOnly: true}] # login
 ---
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
@@ -63,10 +70,8 @@ spec:
         format: prometheus
         valueLocation: leasemq_group_demand{group="inference"}
         targetValue: "2" # handlers per worker, as in --workers
-        # If the broker has a metrics token, store it in a secret and enable authMode and authenticationRef:
-        #   kubectl create secret generic leasemq-metrics --from-literal=token="$(cat metrics.token)"
-        # authMode: bearer
-      # authenticationRef: {name: leasemq-metrics}
+        authMode: bearer # login
+      authenticationRef: {name: leasemq-metrics} # login
 ---
 apiVersion: keda.sh/v1alpha1
 kind: TriggerAuthentication

@@ -1,5 +1,12 @@
 # One broker with a volume. Replace the image by yours (deploy/Containerfile), then: kubectl apply -f kubernetes.yaml
-# Programs in the namespace reach it as leasemq:7650. They need no password, so the policy at the end keeps others out.
+#
+# Kubernetes refuses the StatefulSet until you have chosen who may connect. For a login as "admin", which cuts off running
+# clients that have no password, create these Secrets, and delete the line that ends with "# choose":
+#   kubectl create secret generic leasemq-login --from-literal=password="$(openssl rand -hex 24)"
+#   kubectl create secret generic leasemq-metrics --from-literal=token="$(openssl rand -hex 24)"
+# For an open broker, in which every pod that reaches it has all rights, also delete the lines that end with "# login".
+#
+# Programs in the namespace reach it as leasemq:7650. The policy at the end keeps others out.
 # docs/kubernetes.md explains the rest, and the Helm chart has more options.
 apiVersion: v1
 kind: Service
@@ -20,7 +27,9 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: leasemq
-  labels: {app.kubernetes.io/name: leasemq}
+  labels:
+    app.kubernetes.io/name: leasemq
+    leasemq/refused: "choose a login or an open broker at the top of this file" # choose
 spec:
   serviceName: leasemq
   replicas: 1 # more would be brokers that know nothing of each other
@@ -53,6 +62,11 @@ spec:
             - {name: LEASEMQ_RETENTION_SIZE, value: 40GB} # four fifths of the volume
             - {name: LEASEMQ_IO, value: staged} # a network volume can stall, which can freeze a broker in mapped mode
             - {name: LEASEMQ_LOG_FORMAT, value: json}
+            - {name: LEASEMQ_FIRST_USER, value: admin} # login
+            - {name: LEASEMQ_FIRST_USER_PASSWORD_FILE, value: /etc/leasemq-user/password} # login
+            - {name: LEASEMQ_USER, value: admin} # login
+            - {name: LEASEMQ_PASSWORD_FILE, value: /etc/leasemq-user/password} # login
+            - {name: LEASEMQ_METRICS_TOKEN_FILE, value: /etc/leasemq-metrics/token} # login
           ports:
             - {name: leasemq, containerPort: 7650}
             - {name: http, containerPort: 7652}
@@ -75,6 +89,11 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /var/lib/leasemq}
+            - {name: user, mountPath: /etc/leasemq-user, readOnly: true} # login
+            - {name: metrics, mountPath: /etc/leasemq-metrics, readOnly: true} # login
+      volumes: # login
+        - {name: user, secret: {secretName: leasemq-login, defaultMode: 288}} # login
+        - {name: metrics, secret: {secretName: leasemq-metrics, defaultMode: 288}} # login
   volumeClaimTemplates:
     - metadata:
         name: data

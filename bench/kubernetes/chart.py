@@ -2,13 +2,11 @@
 
 import base64
 import contextlib
-import json
 import os
 import re
 import shlex
 import shutil
 import subprocess
-import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -29,18 +27,18 @@ def _forwarding(command: list[str]) -> Iterator[None]:
             forward.terminate()
 
 
-def _log_in_with_a_browser() -> None:
+def _log_in_with_a_browser(password: str, group: str) -> None:
     from playwright.sync_api import sync_playwright  # type: ignore[import-not-found, unused-ignore]
 
     with sync_playwright() as playwright:
         tab = playwright.chromium.launch(executable_path=shutil.which("chromium-headless-shell")).new_page()
         tab.goto(CONSOLE)
         tab.locator("#login").wait_for()
-        expect("billing" not in tab.content(), "the console shows a group before the login")
+        expect(group not in tab.content(), "the console shows a group before the login")
         tab.get_by_role("textbox", name="User").fill("admin")
-        tab.get_by_label("Password").fill(PASSWORD)
+        tab.get_by_label("Password").fill(password)
         tab.get_by_role("button", name="Log in").click()
-        tab.get_by_role("link", name="billing").first.wait_for()
+        tab.get_by_role("link", name=group).first.wait_for()
 
 
 def _put_certificate(broker: Namespace) -> Path:
@@ -107,7 +105,7 @@ def secure() -> None:
         _check_stranger(broker, ca)
         print("  a pod without a password is refused on every port")
         with _forwarding(["kubectl", "--namespace", broker.name, "port-forward", "leasemq-0", "7656"]):
-            _log_in_with_a_browser()
+            _log_in_with_a_browser(PASSWORD, "billing")
         print("  a browser has logged in through a forwarded port")
 
         pods, ca = broker.broker_pods(), _put_certificate(broker)
@@ -120,18 +118,12 @@ def secure() -> None:
         expect(broker.broker_pods() == pods, "the new certificate has restarted a pod")
         print("  a renewed certificate needed no restart")
 
+        broker.kubectl("patch", "secret/tls", "--patch", '{"data": {"ca.crt": null}}')
+        broker.helm("test", "leasemq")
+        print("  the chart's clients need no ca.crt")
+
         broker.upgrade("definitions.groups.billing.profile=nonsense", fails=True)
         expect("nonsense" in broker.kubectl("logs", "job/leasemq-definitions"), "the Job's log lacks the mistake")
-
-
-def _refused(broker: Namespace, values: str, reason: str) -> str:
-    said = broker.upgrade(values, fails=True)
-    expect(reason in said, f"{values}: {said}")
-    return said
-
-
-def _confirm(broker: Namespace, values: str, reason: str) -> None:
-    broker.upgrade(values + "," + re.findall(r"confirm=\S+", _refused(broker, values, reason))[0])
 
 
 def scale() -> None:
@@ -140,16 +132,16 @@ def scale() -> None:
         values = "nodes=3,cluster.antiAffinity=preferred"
         broker.install(values)
         broker.leasemq("send", "--topic=kept", "the first message")
-        _refused(broker, "nodes=1", "cannot become a single broker")
-        _refused(broker, "nodes=1,standby.source=elsewhere:7650", "a standby cannot take over")
-        _refused(broker, "fullnameOverride=other", "empty volumes")
-        _refused(broker, "persistence.size=60Gi", "cannot change the volumes")
-        _refused(broker, "cluster.existingSecret=other", "could not join the others")
+        broker.refused("nodes=1", "cannot become a single broker")
+        broker.refused("nodes=1,standby.source=elsewhere:7650,users.open=true", "a standby cannot take over")
+        broker.refused("fullnameOverride=other", "empty volumes")
+        broker.refused("persistence.size=60Gi", "cannot change the volumes")
+        broker.refused("cluster.existingSecret=other", "could not join the others")
 
         run("kubectl", "cordon", *MACHINES)
         try:
             broker.kubectl("delete", "pod", "leasemq-0")
-            _refused(broker, "settings.retention=7d", "not ready: leasemq-0")
+            broker.refused("settings.retention=7d", "not ready: leasemq-0")
         finally:
             run("kubectl", "uncordon", *MACHINES)
 
@@ -165,7 +157,7 @@ def scale() -> None:
             traffic.start_workers()
             traffic.start_senders()
             broker.upgrade("nodes=5", wait=False)
-            for pod in ("leasemq-2", "leasemq-1", "leasemq-0"):
+            for pod in ("leasemq-0", "leasemq-1", "leasemq-2"):
                 broker.kubectl("delete", "pod", pod)
                 broker.await_pod(pod)
             broker.await_brokers(5)
@@ -174,8 +166,7 @@ def scale() -> None:
                 broker.leasemq("cluster", "transfer", "leasemq-0")
             for pod in ("leasemq-4", "leasemq-3"):
                 broker.leasemq("cluster", "remove", pod)
-            _confirm(broker, "nodes=3", "still counts 5 nodes")
-            _refused(broker, "nodes=5", "must start empty")
+            broker.confirm("nodes=3", "still counts 5 nodes")
             broker.kubectl("delete", "pvc", "data-leasemq-3", "data-leasemq-4")
             broker.kubectl("delete", "statefulset", "leasemq", "--cascade=orphan")
             with broker.restarting():
@@ -199,14 +190,15 @@ def page() -> None:
         if language == "yaml" and (name := re.search(r"Save [^:]*?as\s`(\w+\.yaml)`", before)):
             (files / name[1]).write_text(text)
         elif "port-forward" in text:
-            with _forwarding(shlex.split(text)), urllib.request.urlopen(CONSOLE + "/api/groups") as groups:
-                expect("hello" in json.dumps(json.load(groups)), "the console lacks the group")
+            show_password, forward = text.splitlines()
+            with _forwarding(shlex.split(forward)):
+                _log_in_with_a_browser(run("bash", "-c", show_password), "hello")
         elif language == "sh":
             said = run("bash", "-euo", "pipefail", "-c", text, cwd=files)
             expect("group list" not in text or "encode" in said, f"the restored broker lacks a group:\n{said}")
     promoted = run("kubectl", "-n", "main", "exec", "spare-leasemq-0", "--", "leasemq", "user", "list")
     expect("shop" in promoted, f"the promoted standby lacks a user:\n{promoted}")
     print(f"  {sum(language == 'sh' for _, language, _ in blocks)} blocks of commands have run")
-    run("kubectl", "delete", "namespace", "main", "--wait=false")
+    run("kubectl", "delete", "namespace", "main", "rendered", "--wait=false")
     run("kubectl", "delete", "deployment", "encode")
     run("helm", "uninstall", "leasemq")

@@ -56,23 +56,28 @@ def cluster() -> None:
             traffic.verify()
 
 
-def _manifest(path: Path, tag: str) -> str:
-    return (
-        path.read_text().replace("image: leasemq", f"image: {REGISTRY}/leasemq:{tag}").replace('cpu: "1"', "cpu: 50m")
-    )
+def _manifest(path: Path, tag: str, without: str = "choose|login") -> str:
+    """By default, it chooses an open broker, as the first lines of the manifests say."""
+    text = re.sub(rf"(?m)^.*# ({without})\n", "", path.read_text())
+    return text.replace("image: leasemq", f"image: {REGISTRY}/leasemq:{tag}").replace('cpu: "1"', "cpu: 50m")
 
 
 def upgrade() -> None:
     """The manifests and the image of the previous release are replaced, under its own clients."""
-    old, new = (
-        _manifest(d / "kubernetes.yaml", tag) for d, tag in ((DIR / "previous", "previous"), (ROOT / "deploy", VERSION))
-    )
+    path = ROOT / "deploy/kubernetes.yaml"
+    old, new = _manifest(DIR / "previous/kubernetes.yaml", "previous"), _manifest(path, VERSION)
     for flags in ([], ["--server-side"]):
-        with Namespace("apply") as broker:  # without the upgrade step, which changes the Service
-            for manifest in (old, new):
-                broker.kubectl("apply", *flags, "-f", "-", stdin=manifest)
+        with Namespace("apply") as broker:
+            command = ["apply", *flags, "-f", "-"]
+            broker.kubectl(*command, stdin=old)
+            said = broker.kubectl(*command, stdin=_manifest(path, VERSION, without="nothing"), fails=True)
+            expect("choose a login" in said, said)
+            expect(broker.get("statefulset/leasemq")["metadata"]["generation"] == 1, "the StatefulSet has changed")
+            for name, key in (("leasemq-login", "password"), ("leasemq-metrics", "token")):
+                broker.kubectl("create", "secret", "generic", name, f"--from-literal={key}={key}-0123456789abcdef")
+            broker.kubectl(*command, stdin=_manifest(path, VERSION, without="choose"))
             broker.kubectl("rollout", "status", "statefulset/leasemq", "--timeout=3m")
-            broker.leasemq("topic", "list", "--addr", "leasemq:7650")
+            expect("admin" in broker.leasemq("user", "list", "--addr", "leasemq:7650"), "there is no first user")
 
     with Namespace("upgrade") as broker:
         broker.kubectl("apply", "-f", "-", stdin=old)
@@ -81,9 +86,6 @@ def upgrade() -> None:
             traffic.start_workers()
             traffic.start_senders()
             began = time.time()
-            service = new.split("\n---\n")[0]  # the step of docs/reference/versions.md
-            broker.kubectl("replace", "--force", "--save-config", "-f", "-", stdin=service)
-            time.sleep(60)
             with broker.restarting():
                 broker.kubectl("apply", "-f", "-", stdin=new)
             traffic.report("single broker", began)
@@ -104,14 +106,16 @@ def upgrade() -> None:
             traffic.verify()
         expect({node["version"] for node in broker.nodes()} == {VERSION}, f"the nodes are {broker.nodes()}")
         broker.kubectl("delete", "-f", "-", "--cascade=foreground", stdin=manifest)
-        broker.install("nodes=3", "cluster.existingSecret=leasemq-cluster")
+        values = "nodes=3,cluster.existingSecret=leasemq-cluster"
+        expect("has data already" in broker.install(values, fails=True), "the chart has turned a login on")
+        broker.install(values, "users.open=true")
         expect("long-go" in broker.leasemq("group", "list"), "the chart has not found the manifest's data")
 
 
 def machine() -> None:
     """The leader's machine loses its link, while 120 Go senders and 20 Python senders use the cluster's Service."""
     with Namespace("machine") as broker:
-        broker.install("nodes=3")
+        broker.install("nodes=3,users.open=true")  # the time of 140 logins would hide that of the failover
         leader = broker.leader()
         lost = broker.get(f"pod/{leader}")["spec"]["nodeName"]
         others = [name for name in MACHINES if name != lost]
@@ -159,7 +163,7 @@ def rollouts() -> None:
 def kills() -> None:
     """Workers are killed behind the Service of a broker that is busy and limited to a tenth of a core."""
     with Namespace("kills") as broker:
-        broker.install("resources.limits.cpu=100m")
+        broker.install("resources.limits.cpu=100m,users.open=true")  # the limit leaves no time for hundreds of logins
         with Traffic(broker) as traffic:
             traffic.start_pod("flood", ["load", "flood"])
             traffic.start_pod("kill", ["load", "kill", str(KILLS)])

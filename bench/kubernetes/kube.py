@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import contextlib
 import json
 import os
@@ -20,6 +21,7 @@ VERSION = re.findall(r"appVersion: (.*)", (CHART / "Chart.yaml").read_text())[0]
 REGISTRY = "registry.example.com"
 MACHINES = ["n1", "n2", "n3"]
 VOLUMES_PER_MACHINE = 6
+SMALL = "resources.requests.cpu=50m"  # leaves room on machines that have only two cores
 _Self = TypeVar("_Self")
 
 
@@ -113,14 +115,27 @@ class Namespace:
     def helm(self, *args: object, fails: bool = False) -> str:
         return run("helm", "--namespace", self.name, *args, fails=fails)
 
-    def install(self, *values: str, fails: bool = False) -> str:
-        """Installs the release leasemq. The small request leaves room on machines that have only two cores."""
-        values = (f"image.repository={REGISTRY}/leasemq", "resources.requests.cpu=50m", *values)
-        return self.helm("install", "leasemq", CHART, "--set", ",".join(values), "--wait", fails=fails)
+    def install(self, *values: str, fails: bool = False, chart: Path = CHART) -> str:
+        """Installs the release leasemq."""
+        values = (f"image.repository={REGISTRY}/leasemq", SMALL, *values)
+        return self.helm("install", "leasemq", chart, "--set", ",".join(values), "--wait", fails=fails)
 
     def upgrade(self, values: str, wait: bool = True, fails: bool = False) -> str:
         flags = ["--reset-then-reuse-values", "--set", values, *["--wait"] * wait]
         return self.helm("upgrade", "leasemq", CHART, *flags, fails=fails)
+
+    def refused(self, values: str, reason: str) -> str:
+        said = self.upgrade(values, fails=True)
+        expect(reason in said, f"{values}: {said}")
+        return said
+
+    def confirm(self, values: str, reason: str) -> None:
+        self.upgrade(values + "," + re.findall(r"confirm=\S+", self.refused(values, reason))[0])
+
+    def password(self) -> str:
+        """Returns the password in the Secret leasemq-login, or "" if there is none."""
+        flags = ["--ignore-not-found", "--output=jsonpath={.data.password}"]
+        return base64.b64decode(self.kubectl("get", "secret/leasemq-login", *flags)).decode()
 
     def leasemq(self, *args: object, stdin: str = "") -> str:
         """Runs a command in the first broker's container."""

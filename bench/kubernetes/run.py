@@ -4,6 +4,7 @@ import subprocess
 import sys
 import time
 
+import changes
 import chart
 import faults
 from kube import Failure, add_volumes
@@ -13,6 +14,7 @@ SCENARIOS = {
     for scenario in (
         *(faults.single, faults.cluster, faults.upgrade, faults.machine, faults.rollouts, faults.kills),
         *(chart.secure, chart.scale, chart.page),
+        *(changes.default, changes.rollback, changes.renders, changes.previous),
     )
 }
 

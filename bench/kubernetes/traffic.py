@@ -25,10 +25,13 @@ WORKERS = {"go": ["load", "work"], "python": ["python", "-m", "leasemq", "pyload
 class Traffic(Namespace):
     """It has a namespace of its own, because the ledger needs a hostPath."""
 
-    def __init__(self, broker: Namespace, tag: str = VERSION) -> None:
+    def __init__(self, broker: Namespace, tag: str = VERSION, has_password: bool = True) -> None:
         super().__init__("traffic", "privileged")
         self.files.chmod(0o777)
         self.broker, self.tag = broker, tag
+        self.env = {"LEASEMQ_ADDR": f"leasemq.{broker.name}.svc:7650"}
+        if has_password and (password := broker.password()):
+            self.env |= {"LEASEMQ_USER": "admin", "LEASEMQ_PASSWORD": password}
         broker.leasemq("apply", "-", stdin=DEFINITIONS)
 
     def _spec(self, command: list[str], **more: object) -> dict[str, Any]:
@@ -36,7 +39,7 @@ class Traffic(Namespace):
             "name": "load",
             "image": f"{REGISTRY}/load:{self.tag}",
             "command": command,
-            "env": [{"name": "LEASEMQ_ADDR", "value": f"leasemq.{self.broker.name}.svc:7650"}],
+            "env": [{"name": name, "value": value} for name, value in self.env.items()],
             "resources": {"requests": {"cpu": "200m"}},  # without a request, a pod gets only leftover CPU time
             "volumeMounts": [{"name": "events", "mountPath": "/events"}],
         }

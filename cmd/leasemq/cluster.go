@@ -22,7 +22,7 @@ func (a *app) clusterCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "cluster", Short: "Show and change the nodes of a cluster", Args: onlyCommands, RunE: needsSubcommand,
 	}
-	c.AddCommand(a.clusterList(), a.clusterTransfer(), a.clusterRemove(), a.clusterStatus(), a.clusterForce())
+	c.AddCommand(a.clusterList(), a.clusterTransfer(), a.clusterRemove(), a.clusterStatus(), a.clusterForce(), a.clusterCheckRollback())
 	return c
 }
 

@@ -117,8 +117,16 @@ func TestKubernetesSettings(t *testing.T) {
 	if set == 0 {
 		t.Fatal("no variables are set")
 	}
+	mountLogin(t)
 	if r := leasemq(t, nil, "config", "check"); r.code != exitOK || r.stderr != "" {
 		t.Errorf("exit code %d, %s", r.code, r.stderr)
+	}
+}
+
+// mountLogin stands in for the Secrets that the manifests mount.
+func mountLogin(t *testing.T) {
+	for _, name := range []string{"LEASEMQ_FIRST_USER_PASSWORD_FILE", "LEASEMQ_PASSWORD_FILE", "LEASEMQ_METRICS_TOKEN_FILE"} {
+		setenv(t, name, writeSecret(t, "0123456789abcdef"))
 	}
 }
 
@@ -252,6 +260,7 @@ func TestKubernetesCluster(t *testing.T) {
 	setenv(t, "LEASEMQ_CLUSTER", "leasemq-0=127.0.0.1:1,leasemq-1=127.0.0.1:2,leasemq-2=127.0.0.1:3")
 	setenv(t, "LEASEMQ_NODE", "leasemq-0")
 	setenv(t, "LEASEMQ_CLUSTER_SECRET_FILE", writeSecret(t, "0123456789abcdef"))
+	mountLogin(t)
 	if r := leasemq(t, nil, "config", "check"); r.code != exitOK || r.stderr != "" {
 		t.Errorf("exit code %d, %s", r.code, r.stderr)
 	}

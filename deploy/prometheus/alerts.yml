@@ -26,6 +26,18 @@ groups:
           summary: Prometheus has no target in the job leasemq and no metrics of any broker.
           command: leasemq health
           runbook: docs/monitoring.md#prometheus
+      # The chart names an instance NAMESPACE/POD. This names a release without any pod for a day, even if others run.
+      - alert: LeasemqReleaseAbsent
+        expr: |
+          count by (statefulset) (
+            label_replace(last_over_time(up{job="leasemq",instance=~".+/.+-[0-9]"}[1d]), "statefulset", "$1", "instance", "(.+)-[0-9]"))
+          unless on (statefulset) label_replace(up{job="leasemq"}, "statefulset", "$1", "instance", "(.+)-[0-9]")
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: The StatefulSet {{ $labels.statefulset }} has no running pod, so its clients have no broker.
+          command: leasemq health
+          runbook: docs/kubernetes.md#monitor
       - alert: LeasemqGroupMetricsDown
         expr: up{job="leasemq-groups"} == 0 unless on (instance) up{job="leasemq"} == 0
         for: 5m

@@ -67,6 +67,25 @@ tests:
     alert_rule_test:
       - {alertname: LeasemqAbsent, eval_time: 20m, exp_alerts: []}
 
+  - name: LeasemqReleaseAbsent
+    interval: 1m
+    input_series:
+      - {series: 'up{job="leasemq",instance="shop/bad-0"}', values: 1 1 stale}
+      - {series: 'up{job="leasemq",instance="shop/shrunk-0"}', values: 1x20}
+      - {series: 'up{job="leasemq",instance="shop/shrunk-4"}', values: 1 1 stale}
+      - {series: 'up{job="leasemq",instance="shop/restarted-0"}', values: 1 1 stale _ 1x20}
+      - {series: 'up{job="leasemq",instance="10.0.0.1:7652"}', values: 1 1 stale}
+    alert_rule_test:
+      - {alertname: LeasemqReleaseAbsent, eval_time: 6m, exp_alerts: []}
+      - alertname: LeasemqReleaseAbsent
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: critical, statefulset: shop/bad}
+            exp_annotations:
+              summary: The StatefulSet shop/bad has no running pod, so its clients have no broker.
+              command: leasemq health
+              runbook: docs/kubernetes.md#monitor
+
   - name: LeasemqGroupMetricsDown
     interval: 1m
     input_series:

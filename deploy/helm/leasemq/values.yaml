@@ -9,9 +9,12 @@ imagePullSecrets: []
 # 1 for a single broker, or 3 or 5 for a cluster.
 nodes: 1
 
+# Runs no broker and no standby, and keeps the volumes. Set it on the old site when a standby takes over.
+stopped: false
+
 cluster:
   # A Secret whose key "secret" the nodes share. By default, the chart creates one, and keeps it after an uninstall.
-  # Name your own if you render the chart with "helm template" or Argo CD, which would create another each time.
+  # "helm template" and Argo CD cannot create Secrets, here and below.
   existingSecret: ""
   # required gives each node a machine of its own. preferred also runs on fewer machines, which can then fail together.
   antiAffinity: required
@@ -28,23 +31,24 @@ standby:
 tls:
   # A Secret with the keys "tls.crt" and "tls.key". Clients then use port 7651. A renewal needs no restart.
   existingSecret: ""
-  caKey: ca.crt # the key of that Secret with which the chart's own clients verify the certificate
+  caKey: ca.crt # the key of that Secret with which Prometheus verifies the certificate; tls.crt if it is missing
   serverName: "" # a name in the certificate; default: SERVICE.NAMESPACE.svc
 
 users:
-  # A Secret with the first user's password under the key "password". Every client must then log in.
+  # A Secret with the first user's password under the key "password". Default: the chart creates SERVICE-login.
   existingSecret: ""
   first: admin
+  open: false # creates no user, so every pod that reaches the broker has all rights
 
-# Topics, groups, schedules and rights, as "leasemq apply" reads them. They are applied after each install and upgrade.
-# Write them here, or pass a file with --set-file definitions=queues.yaml.
+# Topics, groups, schedules and rights, as "leasemq apply" reads them. They are applied after each install, upgrade and
+# rollback. Write them here, or pass a file with --set-file definitions=queues.yaml.
 definitions:
 
 # Further settings of the broker, as in its configuration file, such as "shard: a". A change restarts the pods.
 settings: {}
 
 api:
-  enabled: false # serves the HTTP API on port 7653; it needs users
+  enabled: false # serves the HTTP API on port 7653; not with users.open
 
 persistence:
   size: 50Gi # retention-size, which deletes only finished jobs, is four fifths of this, unless "settings" has it
@@ -58,7 +62,7 @@ resources:
 gateway:
   enabled: false
   replicas: 1
-  keysSecret: "" # a Secret with the access keys under the key "keys"; required with users
+  keysSecret: "" # a Secret with the access keys under the key "keys"; required unless users.open
   extraArgs: []
   terminationGracePeriodSeconds: 30 # keep it above the gateway's --shutdown-timeout
   resources:
@@ -66,7 +70,7 @@ gateway:
     limits: {memory: 1Gi}
 
 monitoring:
-  # With TLS or users, metrics need the token under the key "token" of this Secret. Default: the chart creates one.
+  # With TLS or a login, metrics need the token under the key "token" of this Secret. Default: the chart creates one.
   existingSecret: ""
   podMonitor:
     enabled: false # needs the Prometheus operator

@@ -16,11 +16,17 @@
 {{- if and .Values.standby.source (gt (int .Values.nodes) 1) }}
 {{- fail "a standby is one pod: set nodes=1. After its promotion, it can grow into a cluster" }}
 {{- end }}
-{{- if and .Values.api.enabled (not .Values.users.existingSecret) }}
-{{- fail "callers of the HTTP API need a user: set users.existingSecret" }}
+{{- if and .Values.users.open .Values.users.existingSecret }}
+{{- fail "an open broker has no first user: set users.open=false, or remove users.existingSecret" }}
 {{- end }}
-{{- if and .Values.gateway.enabled .Values.users.existingSecret (not .Values.gateway.keysSecret) }}
-{{- fail "with users, the gateway needs access keys: set gateway.keysSecret" }}
+{{- if and .Values.standby.source (not .Values.users.open) (not .Values.users.existingSecret) }}
+{{- fail "a standby inherits the users of its source: name a Secret with the password of the source's first user in users.existingSecret, or set users.open=true if the source has no users" }}
+{{- end }}
+{{- if and .Values.api.enabled .Values.users.open }}
+{{- fail "callers of the HTTP API need a user: set users.open=false" }}
+{{- end }}
+{{- if and .Values.gateway.enabled (not .Values.users.open) (not .Values.gateway.keysSecret) }}
+{{- fail "with users, the gateway needs access keys: set gateway.keysSecret, or users.open=true for a broker without a login" }}
 {{- end }}
 {{- end }}
 
@@ -54,17 +60,35 @@ reason. The confirmation names the revision, so that --reuse-values cannot carry
 {{- end }}
 {{- end }}
 {{- if $installed }}
-{{- include "leasemq.checkUpgrade" (list . $installed $volumes) }}
+{{- include "leasemq.checkUpgrade" (list . $installed) }}
 {{- else if gt $volumes $nodes }}
-{{- fail (printf "the volumes data-%s-0 to -%d belong to an earlier cluster, and fewer nodes could lose its data. Set nodes=%d, or delete the claims that are no longer needed" $name (sub $volumes 1) $volumes) }}
+{{- include "leasemq.refuseUnlessConfirmed" (list . "volumes" (printf "the volumes data-%s-0 to -%d belong to an earlier cluster, and fewer nodes could lose its data. Set nodes=%d. If 'leasemq cluster remove' has removed the other nodes, add" $name (sub $volumes 1) $volumes)) }}
+{{- end }}
+{{- if and (or $installed $volumes) (not (or .Values.standby.source .Values.users.open .Values.users.existingSecret)) }}
+{{- include "leasemq.checkGeneratedPassword" (list . (dig "metadata" "annotations" dict $installed)) }}
 {{- end }}
 {{- end }}
 
-{{/* It takes a list of the context, the installed StatefulSet, and the number of volumes. */}}
+{{/*
+Refuses to invent a password for a broker that has data. It takes a list of the context and the installed annotations,
+which are empty if only the volumes are left.
+*/}}
+{{- define "leasemq.checkGeneratedPassword" -}}
+{{- $ := first . }}
+{{- $was := last . }}
+{{- $secret := include "leasemq.userSecret" $ }}
+{{- $wasSecret := dig "leasemq/user-secret" $secret $was }}
+{{- if and (not $wasSecret) (eq (get $was "leasemq/role") "broker") }}
+{{- include "leasemq.refuseUnlessConfirmed" (list $ "login" "this release has no login, and turning one on cuts off every client without a password. To let every pod keep all rights, set users.open=true. For a login, name a Secret with a password in users.existingSecret, or let the chart create one with") }}
+{{- else if or (ne $wasSecret $secret) (not (lookup "v1" "Secret" $.Release.Namespace $secret)) }}
+{{- fail (printf "the broker has data already, which a new password would not open. Name a Secret with the password of its user %s in users.existingSecret, or set users.open=true if it has no users" $.Values.users.first) }}
+{{- end }}
+{{- end }}
+
+{{/* It takes a list of the context and the installed StatefulSet. */}}
 {{- define "leasemq.checkUpgrade" -}}
 {{- $ := first . }}
-{{- $installed := index . 1 }}
-{{- $volumes := last . }}
+{{- $installed := last . }}
 {{- $name := include "leasemq.fullname" $ }}
 {{- $nodes := int $.Values.nodes }}
 {{- $was := $installed.metadata.annotations }}
@@ -97,14 +121,15 @@ reason. The confirmation names the revision, so that --reuse-values cannot carry
 {{- end }}
 {{- else if eq $change "broker to broker" }}
 {{- include "leasemq.checkBrokerChange" (list $ $was) }}
+{{- if not (or $installed.spec.replicas $.Values.stopped) }}
+{{- include "leasemq.refuseUnlessConfirmed" (list $ "start" "this release is stopped. If a standby has taken over, starting it would deliver finished jobs again. To keep it stopped, set stopped=true. To start it, add") }}
+{{- end }}
 {{- end }}
 
 {{- if and (gt $before 1) (eq $nodes 1) }}
 {{- fail (printf "a cluster of %d nodes cannot become a single broker, because one node may lack confirmed data. Restore a backup into a new release instead" $before) }}
 {{- else if lt $nodes $before }}
 {{- include "leasemq.refuseUnlessConfirmed" (list $ "shrink" (printf "the cluster still counts %d nodes, so stopping two would leave it without a majority at the next restart. Remove them as docs/kubernetes.md#scale says, and then add" $before)) }}
-{{- else if and (gt $nodes $before) (gt $volumes $before) }}
-{{- fail (printf "a new node must start empty, but the claim data-%s-%d is left from an earlier one. Delete it first" $name (sub $volumes 1)) }}
 {{- end }}
 
 {{- if gt $before 1 }}
@@ -127,7 +152,7 @@ reason. The confirmation names the revision, so that --reuse-values cannot carry
 {{- $down = append $down (printf "%s-%d" $name .) }}
 {{- end }}
 {{- end }}
-{{- if and (eq (len $down) (int (div $count 2))) (not (has (printf "%s-%d" $name (sub $count 1)) $down)) }}
+{{- if and (not $.Values.stopped) (eq (len $down) (int (div $count 2))) (not (has (printf "%s-%d" $name (sub $count 1)) $down)) }}
 {{- include "leasemq.refuseUnlessConfirmed" (list $ "degraded" (printf "restarting a node would leave the cluster without a majority while these are not ready: %s. Wait for them, or accept an outage with" (join ", " $down))) }}
 {{- end }}
 {{- end }}
@@ -140,8 +165,8 @@ reason. The confirmation names the revision, so that --reuse-values cannot carry
 {{- if ne (get $was "leasemq/port") (include "leasemq.port" $) }}
 {{- include "leasemq.refuseUnlessConfirmed" (list $ "tls" (printf "turning TLS on or off closes port %s of the Service, and cuts off every client. Stop the workers, and then add" (get $was "leasemq/port"))) }}
 {{- end }}
-{{- if and (get $was "leasemq/user-secret") (not $.Values.users.existingSecret) }}
-{{- include "leasemq.refuseUnlessConfirmed" (list $ "users" "the broker keeps its users, but without users.existingSecret the chart's own clients cannot log in, and metrics may need no token. If you want that, add") }}
+{{- if and (get $was "leasemq/user-secret") $.Values.users.open }}
+{{- include "leasemq.refuseUnlessConfirmed" (list $ "users" "the broker keeps its users, but with users.open the chart's own clients cannot log in, and metrics may need no token. If you want that, add") }}
 {{- end }}
 {{- if ne (get $was "leasemq/segment-size") (get $.Values.settings "segment-size" | toString) }}
 {{- include "leasemq.refuseUnlessConfirmed" (list $ "segments" "the volumes keep their segment size, and a new node with another settings.segment-size could not join them. If the new value is the size that the volumes have, add") }}

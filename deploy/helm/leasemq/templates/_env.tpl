@@ -32,7 +32,7 @@
 {{- if include "leasemq.metricsSecret" . }}
 - {name: LEASEMQ_METRICS_TOKEN_FILE, value: /etc/leasemq-metrics/token}
 {{- end }}
-{{- if .Values.users.existingSecret }}
+{{- if not .Values.users.open }}
 - {name: LEASEMQ_FIRST_USER, value: {{ quote .Values.users.first }}}
 - {name: LEASEMQ_FIRST_USER_PASSWORD_FILE, value: /etc/leasemq-user/password}
 {{ include "leasemq.loginEnv" . }}

@@ -46,9 +46,21 @@ labels:
 {{ default (printf "%s-cluster" (include "leasemq.fullname" .)) .Values.cluster.existingSecret }}
 {{- end }}
 
+{{/* Nothing if Helm renders without access to the cluster. With access, even an empty list has a kind. */}}
+{{- define "leasemq.isConnected" -}}
+{{ if lookup "apps/v1" "StatefulSet" .Release.Namespace "" }}true{{ end }}
+{{- end }}
+
+{{/* The Secret with the first user's password, or nothing for an open broker. */}}
+{{- define "leasemq.userSecret" -}}
+{{- if not .Values.users.open }}
+{{- default (printf "%s-login" (include "leasemq.fullname" .)) .Values.users.existingSecret }}
+{{- end }}
+{{- end }}
+
 {{/* The Secret with the token for metrics, or nothing if they need no token. */}}
 {{- define "leasemq.metricsSecret" -}}
-{{- if and (not .Values.standby.source) (or .Values.tls.existingSecret .Values.users.existingSecret .Values.monitoring.existingSecret) }}
+{{- if and (not .Values.standby.source) (or .Values.tls.existingSecret (not .Values.users.open) .Values.monitoring.existingSecret) }}
 {{- default (printf "%s-metrics" (include "leasemq.fullname" .)) .Values.monitoring.existingSecret }}
 {{- end }}
 {{- end }}
@@ -99,18 +111,24 @@ resources:
   limits: {memory: 256Mi}
 {{- end }}
 
-{{/* The variables with which a client reaches the Service. It must mount the CA at /etc/leasemq-tls. */}}
+{{/*
+The variables with which a client reaches the Service. It trusts the public CAs and all certificates of the Secret at
+/etc/leasemq-tls, because not every issuer puts its CA there.
+*/}}
 {{- define "leasemq.addressEnv" -}}
 - {name: LEASEMQ_ADDR, value: "{{ include "leasemq.host" . }}.{{ .Values.clusterDomain }}:{{ include "leasemq.port" . }}"}
 {{- if .Values.tls.existingSecret }}
-- {name: LEASEMQ_CA, value: "/etc/leasemq-tls/{{ .Values.tls.caKey }}"}
+- {name: LEASEMQ_TLS, value: "true"}
+- {name: SSL_CERT_DIR, value: /etc/leasemq-tls}
 - {name: LEASEMQ_SERVER_NAME, value: {{ include "leasemq.serverName" . | quote }}}
 {{- end }}
 {{- end }}
 
 {{- define "leasemq.loginEnv" -}}
+{{- if not .Values.users.open -}}
 - {name: LEASEMQ_USER, value: {{ quote .Values.users.first }}}
 - {name: LEASEMQ_PASSWORD_FILE, value: /etc/leasemq-user/password}
+{{- end }}
 {{- end }}
 
 {{/*

@@ -2,6 +2,13 @@
 {{- $isStandby := .Values.standby.source }}
 {{- $hasGateway := and .Values.gateway.enabled (not $isStandby) }}
 {{- if $monitoring.podMonitor.enabled }}
+{{- $caKey := .Values.tls.caKey }}
+{{- if .Values.tls.existingSecret }}
+{{- $keys := (lookup "v1" "Secret" .Release.Namespace .Values.tls.existingSecret).data }}
+{{- if and $keys (not (get $keys $caKey)) }}
+{{- $caKey = "tls.crt" }}
+{{- end }}
+{{- end }}
 {{- /* The alerts and the dashboard expect these job names. */}}
 {{- $paths := dict "leasemq" "/metrics" "leasemq-groups" "/metrics/groups" "leasemq-tasks" "/metrics/tasks" }}
 {{- $monitors := dict "broker" (ternary (dict "leasemq-standby" "/metrics") $paths (not (empty $isStandby))) }}
@@ -34,7 +41,7 @@ spec:
       tlsConfig:
         serverName: {{ include "leasemq.serverName" $ | quote }}
         ca:
-          secret: {name: {{ quote $.Values.tls.existingSecret }}, key: {{ quote $.Values.tls.caKey }}}
+          secret: {name: {{ quote $.Values.tls.existingSecret }}, key: {{ quote $caKey }}}
       {{- end }}
       {{- if and $isBroker (include "leasemq.metricsSecret" $) }}
       authorization:
@@ -63,7 +70,7 @@ metadata:
 spec:
   groups:
     {{- range $files }}
-    {{- ($.Files.Get (print "files/prometheus/" .) | fromYaml).groups | required (print "the chart lacks " .) | toYaml | nindent 4 }}
+    {{- ($.Files.Get (print "files/" .) | fromYaml).groups | required (print "the chart lacks " .) | toYaml | nindent 4 }}
     {{- end }}
 {{- end }}
 {{- if $monitoring.dashboard.enabled }}
@@ -76,5 +83,5 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 data:
-  leasemq.json: {{ .Files.Get "files/grafana/leasemq.json" | required "the chart lacks the dashboard" | toJson }}
+  leasemq.json: {{ .Files.Get "files/leasemq.json" | required "the chart lacks the dashboard" | toJson }}
 {{- end }}

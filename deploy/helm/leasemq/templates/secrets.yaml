@@ -1,20 +1,30 @@
 {{- /* A Secret is created once. Upgrades copy its data, and an uninstall keeps it for the next install. */}}
-{{- $wanted := dict }}
-{{- if and (gt (int .Values.nodes) 1) (not .Values.cluster.existingSecret) }}
-{{- $_ := set $wanted "-cluster" "secret" }}
+{{- $wanted := list }}
+{{- if and (not .Values.standby.source) (include "leasemq.userSecret" .) (not .Values.users.existingSecret) }}
+{{- $wanted = append $wanted (dict "suffix" "-login" "key" "password" "value" "users.existingSecret (or set users.open=true for a broker without a login)") }}
 {{- end }}
 {{- if and (include "leasemq.metricsSecret" .) (not .Values.monitoring.existingSecret) }}
-{{- $_ := set $wanted "-metrics" "token" }}
+{{- $wanted = append $wanted (dict "suffix" "-metrics" "key" "token" "value" "monitoring.existingSecret (only with a login or TLS)") }}
 {{- end }}
-{{- range $suffix, $key := $wanted }}
-{{- $existing := lookup "v1" "Secret" $.Release.Namespace (print (include "leasemq.fullname" $) $suffix) }}
+{{- if and (gt (int .Values.nodes) 1) (not .Values.cluster.existingSecret) }}
+{{- $wanted = append $wanted (dict "suffix" "-cluster" "key" "secret" "value" "cluster.existingSecret") }}
+{{- end }}
+{{- if and $wanted (not (include "leasemq.isConnected" .)) }}
+{{- $advice := "" }}
+{{- range $wanted }}
+{{- $advice = printf "%s\n- with the key %q in %s" $advice .key .value }}
+{{- end }}
+{{- fail (print "without access to the cluster, each render would replace the secrets of the previous one. See docs/kubernetes.md#render-the-chart, and name a Secret" $advice) }}
+{{- end }}
+{{- range $wanted }}
+{{- $existing := lookup "v1" "Secret" $.Release.Namespace (print (include "leasemq.fullname" $) .suffix) }}
 ---
 apiVersion: v1
 kind: Secret
 metadata:
-  {{- include "leasemq.metadata" (list $ $suffix "broker") | nindent 2 }}
+  {{- include "leasemq.metadata" (list $ .suffix "broker") | nindent 2 }}
   annotations:
     helm.sh/resource-policy: keep
 data:
-  {{ $key }}: {{ dig "data" $key (randAlphaNum 48 | b64enc) $existing | quote }}
+  {{ .key }}: {{ dig "data" .key (randAlphaNum 48 | b64enc) $existing | quote }}
 {{- end }}

@@ -6,7 +6,7 @@
 {{- $selector := include "leasemq.selector" (list . "broker") | fromYaml }}
 {{- $secrets := dict "source-user" .Values.standby.passwordSecret "source-ca" .Values.standby.caSecret }}
 {{- if $isBroker }}
-{{- $secrets = dict "tls" .Values.tls.existingSecret "user" .Values.users.existingSecret "metrics" (include "leasemq.metricsSecret" .) }}
+{{- $secrets = dict "tls" .Values.tls.existingSecret "user" (include "leasemq.userSecret" .) "metrics" (include "leasemq.metricsSecret" .) }}
 {{- $_ := set $secrets "cluster" (ternary (include "leasemq.clusterSecret" .) "" $isCluster) }}
 {{- end }}
 {{- $hasSettings := and $isBroker .Values.settings }}
@@ -22,21 +22,22 @@ metadata:
     leasemq/size: {{ .Values.persistence.size }}
     leasemq/segment-size: {{ get .Values.settings "segment-size" | toString | quote }}
     leasemq/port: {{ include "leasemq.port" . | quote }}
-    leasemq/user-secret: {{ quote .Values.users.existingSecret }}
+    leasemq/user-secret: {{ include "leasemq.userSecret" . | quote }}
     leasemq/cluster-secret: {{ include "leasemq.clusterSecret" . | quote }}
 spec:
   serviceName: {{ include "leasemq.fullname" . }}-peers
-  replicas: {{ ternary 0 .Values.nodes (eq $role "promoted") }}
+  replicas: {{ ternary 0 .Values.nodes (or (eq $role "promoted") (not (empty .Values.stopped))) }}
   podManagementPolicy: Parallel # the first node of a cluster is not ready until the others run
-  updateStrategy: {type: RollingUpdate}
+  # Without a partition, a deleted pod can return with its old template, and so without the names of new nodes.
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
   selector:
     matchLabels: {{ toJson $selector }}
   template:
     metadata:
       labels:
         {{- include "leasemq.podLabels" (list . "broker") | nindent 8 }}
-      annotations:
-        {{- merge (dict "checksum/settings" (toJson .Values.settings | sha256sum)) .Values.podAnnotations | toYaml | nindent 8 }}
+      annotations: # each pod has its own settings, because a shared ConfigMap would pass a mistake to the old pods
+        {{- merge (dict "leasemq/settings" (toYaml .Values.settings)) .Values.podAnnotations | toYaml | nindent 8 }}
     spec:
       {{- include "leasemq.pod" . | nindent 6 }}
       terminationGracePeriodSeconds: 30 # a graceful shutdown takes at most 10 s if the disk keeps up
@@ -98,7 +99,8 @@ spec:
       volumes:
         {{- if $hasSettings }}
         - name: settings
-          configMap: {name: {{ include "leasemq.fullname" . }}-settings}
+          downwardAPI:
+            items: [{path: leasemq.yaml, fieldRef: {fieldPath: "metadata.annotations['leasemq/settings']"}}]
         {{- end }}
         {{- include "leasemq.secretVolumes" $secrets | indent 8 }}
         {{- with .Values.extraVolumes }}
@@ -116,15 +118,6 @@ spec:
         {{- end }}
         resources:
           requests: {storage: {{ .Values.persistence.size }}}
-{{- if $hasSettings }}
----
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  {{- include "leasemq.metadata" (list . "-settings" "broker") | nindent 2 }}
-data:
-  leasemq.yaml: {{ toYaml .Values.settings | quote }}
-{{- end }}
 {{- if $isCluster }}
 ---
 apiVersion: policy/v1

@@ -1,6 +1,7 @@
+{{- if include "leasemq.isConnected" . }}{{/* kubectl would take the hook for an ordinary pod */}}
 {{- $secrets := dict }}
 {{- if not .Values.standby.source }}
-{{- $secrets = dict "tls" .Values.tls.existingSecret "user" .Values.users.existingSecret }}
+{{- $secrets = dict "tls" .Values.tls.existingSecret "user" (include "leasemq.userSecret" .) }}
 {{- end }}
 apiVersion: v1
 kind: Pod
@@ -25,11 +26,10 @@ spec:
       args: [topic, list] # only a leader answers, and only after the login
       env:
         {{- include "leasemq.addressEnv" . | nindent 8 }}
-        {{- if .Values.users.existingSecret }}
         {{- include "leasemq.loginEnv" . | nindent 8 }}
-        {{- end }}
       {{- end }}
       volumeMounts:
         {{- include "leasemq.secretMounts" $secrets | indent 8 }}
   volumes:
     {{- include "leasemq.secretVolumes" $secrets | indent 4 }}
+{{- end }}
