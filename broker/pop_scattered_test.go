@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -100,12 +101,16 @@ func TestKeptReadOfADamagedJobIsNotDelivered(t *testing.T) {
 
 // A sweep visits a queue several times in one answer, so the leases of that answer are not sorted by queue.
 func TestRepeatedPopOfASweepGetsTheSameLeases(t *testing.T) {
-	const queues, backlog, share, popJobs = 2, 1400, 32, 128
-	r := newRig(t, nil)
+	const queues, backlog, share, popJobs = 2, 1400, 32, 256
+	r := newRig(t, func(o *Options) { o.SegmentBytes = 4 << 20 })
 	c := r.dial()
 	c.createTopic("jobs", queues)
 	for i := range backlog {
 		c.sendBodies("jobs", fmt.Sprint(i))
+	}
+	c.createTopic("filler", 1)
+	for range 33 { // only an old backlog is swept
+		c.sendBodies("filler", strings.Repeat("x", 1<<20))
 	}
 	s := c.register("g", "a").Session
 	lost := c.pop(numbered(s, 0, 1, false, popJobs))

@@ -24,7 +24,6 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/leader/priority"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/lease"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 // Verdict is what the queue index says about a job.
@@ -59,6 +58,7 @@ type Terms struct {
 	NowMs int64  // fine reading of the lease clock
 	// LogStart is where the log began when the group subscribed. The group has not lost a job that was removed earlier.
 	LogStart    uint64
+	LogEnd      uint64 // where the next record is appended
 	LevelQueues uint16 // queues per priority level, or 0 if the topic has no priorities
 
 	Keyed, Ordered, Fair bool // Keyed says that the group has any key rule
@@ -83,9 +83,6 @@ type Turns struct {
 	levels    priority.Turns
 	sortQueue int    // selects the queue that the next Sort reads first
 	newFirst  []bool // by queue: new jobs precede the others in the next answer
-	credits   []int  // by queue: the jobs that its next turn in a sweep may deliver beyond sweepShare
-
-	sweeps [protocol.PriorityLevels]sweepState // by level; a topic without priorities uses the first
 }
 
 func (t *Turns) isNewFirst(queue uint16) bool {
@@ -113,6 +110,7 @@ type Picker struct {
 	keyQueues       map[keyQueueName]keyQueueUse
 
 	candidates []candidate // see pickFairly
+	backlogs   []*queueUse // see sweep
 }
 
 // mode says what decide does with a job that no limit stops.
@@ -131,12 +129,12 @@ type queueUse struct {
 	leased    int            // including the planned jobs
 	unsettled int            // leased and requeued jobs, including the planned ones
 	next      uint64         // the first unread job that the plan has not dealt with
-	credit    int            // in a sweep: the unread jobs that the plan may deal with beyond sweepShare
+	shareEnd  uint64         // the offset at which its latest share of a sweep ends, or 0
+	position  uint64         // in a sweep: where the job at next lies in the log
 	holds     Hold
 	stalled   int // key queues that have met Loading or BehindCursor
 
 	touched      bool
-	swept        bool // it has had a turn in a sweep
 	atShareEnd   bool // it has unread jobs that only its share of the sweep holds back
 	examined     bool // each source was offered or is empty, so holds explains every job that is left
 	suspectWaits bool // a suspect could start, and the queue keeps a place for it
@@ -187,9 +185,6 @@ func (p *Picker) Commit(turns *Turns, exhausted func(queue uint16)) {
 	*turns = p.turns
 	for _, n := range p.touched {
 		q := &p.queues[n]
-		if q.swept && len(p.Runs) > 0 { // a plan in which all queues wait for the index favors none of them
-			turns.commitCredit(q)
-		}
 		if q.examined && q.holds&staysActive == 0 && !q.suspectWaits && !q.atShareEnd {
 			exhausted(n)
 		}

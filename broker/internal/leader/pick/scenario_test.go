@@ -28,9 +28,13 @@ import (
 //	key KEY [running=N] [rate=N]        gives a key its own limits
 //	limits [unsettled=N] [per-queue=N] [blocked=N] [sortable=N] [runs=N] [skipped=N] [keys=N] [short-of-memory]
 //	send [queue=N] [high|low] [size=BYTES] JOBS
+//	backlog jobs=N [keys=N] QUEUES      sends jobs of 1 KiB to those queues in rotation, with N keys in each queue
+//	age                                 other topics fill the log, so that no job is recent
+//	move back|ahead queue=N every=N     moves records to the start of the log like delayed jobs, or to its end like copies
 //	index ok|unloaded|lost|filtered|removed|removed-earlier JOBS
 //	pop [max=N] [bytes=N] [empty-session]
 //	work pops=N [handlers=N]            pops one job at a time, and acks them when each handler has popped
+//	drain pops=N [max=N] [keep=QUEUE]   pops and acks, except in one queue; prints the jobs per queue, and the cursors' distance
 //	ack|unseen|reject|retry JOBS        unseen releases a job unstarted, reject makes it dead, and retry revives it
 //	fail [after=MS] JOBS
 //	crash JOB                           loses the session of the pop that got the job
@@ -140,6 +144,31 @@ func (b *testBroker) run(c *command) {
 			level = protocol.PriorityLow
 		}
 		b.send(uint16(level)*b.terms.LevelQueues+uint16(c.number("queue", 0)), c.number("size", 64), c.rest())
+	case "backlog":
+		var queues []uint16
+		for _, word := range c.rest() {
+			n, err := strconv.Atoi(word)
+			if err != nil {
+				b.fatalf("%v", err)
+			}
+			queues = append(queues, uint16(n))
+		}
+		b.sendBacklog(c.number("jobs", 0), c.number("keys", 0), queues...)
+	case "age":
+		b.age()
+	case "move":
+		position := b.terms.LogEnd
+		if c.flag("back") {
+			position = logStart
+		} else if !c.flag("ahead") {
+			b.fatalf("move needs a direction")
+		}
+		for jobs := range slices.Chunk(b.queues[c.number("queue", 0)], c.number("every", 1)) {
+			jobs[0].entry.Position = position
+		}
+	case "drain":
+		delivered := b.drain(c.number("pops", 1), c.number("max", 256), c.number("keep", -1))
+		fmt.Fprintf(&b.output, "drain: %v, cursors %d KiB apart\n", delivered, b.cursorDistance()>>10)
 	case "index":
 		words := c.rest()
 		b.setIndex(words[0], words[1:])

@@ -1,170 +1,120 @@
 package pick
 
-import "github.com/leasemq/leasemq/codec"
+import "slices"
 
-// Jobs that are sent singly alternate among the queues. If a backlog of them lies on the disk, each part of the log is
-// read once only if all queues reach it at about the same time. Whole pops in turn do not achieve that: they differ in
-// size, and a queue whose index is loading misses its turn, so the queues drift apart.
+// The jobs of a topic's queues alternate in the log. If a backlog of them lies on the disk, each part of the log is read
+// once only if all cursors reach it at about the same time. Equal turns do not achieve that, because keys fill the queues
+// unevenly, and a queue that waits for its index or for a limit misses its turn.
 //
-// A large pop of such a backlog therefore sweeps over the queues. Each turn gives a queue the same small share of
-// unread jobs, and a queue that misses its share gets it later (deficit round robin).
+// A queue with an old backlog therefore takes only one share of unread jobs in its turn. The rest of that pop is a sweep:
+// each further share goes to the old backlog whose cursor is furthest back in the log.
 //
-// A sweep must not change which part of the pops each queue gets. If one queue does not suit a sweep, because its jobs
-// are large or were sent in batches, all queues therefore get a round of whole pops.
+// A sweep only moves unread jobs between the turns of old backlogs, so it starves nothing:
+//
+//   - The queues still begin the pops in rotation. Short queues, recent jobs and returned jobs keep their whole turns.
+//   - An old backlog gets a share in each of its turns, wherever its records lie. Those of delayed jobs may lie far back,
+//     and the copies that retention has made far ahead.
+//   - No queue waits for another. One that meets a hold leaves the sweep, and catches up later.
 
 const (
-	// sweepShare is the number of unread jobs that a queue may deliver in one turn. A pop that has no room for them
-	// does not sweep, because a turn would then last several pops.
-	sweepShare = 32
-	// minSweepBacklog is the number of unread jobs that a queue must have to begin a sweep.
-	minSweepBacklog = 512
-	// maxSweepCredit bounds the missed shares that a queue gets later, in jobs.
-	maxSweepCredit = 1024
-	// maxSweepReturned is the mean number of returned jobs per queue above which pops do not sweep.
-	maxSweepReturned = 2
+	// minSweepPop is the number of jobs that a pop must ask for to sweep. Smaller pops come from slow consumers, whose reads
+	// cost little.
+	minSweepPop = 32
+	// A share is 1/minSharesPerPop of a pop, and at most maxShare jobs.
+	minSharesPerPop, maxShare = 8, 32
+	// An old backlog has at least minBacklogJobs unread jobs, and begins more than recentBytes before the end of the log.
+	// The page cache has the more recent jobs.
+	minBacklogJobs, recentBytes = 512, 32 << 20
+	// maxSweepQueues is how many queues one pop compares. The rotation brings the others into later pops.
+	maxSweepQueues = 32
 	// sweepLoadAhead is how far ahead of a cursor the index is loaded, in jobs.
 	sweepLoadAhead = 256
 )
 
-// sweepState is what the pops of one priority level, or of a topic without priorities, pass on to the next.
-type sweepState struct {
-	active    bool // the latest large pop has swept
-	wholePops int  // how many pops must pass before the next sweep
+// maySweep reports whether the terms allow a sweep over n queues.
+func (p *Picker) maySweep(n int) bool {
+	return n > 1 && p.MaxJobs >= minSweepPop && !p.Fair && !p.hasSuspects
 }
 
-// shouldSweep reports whether a pop sweeps over the n queues from first on, and records that in s.
-func (p *Picker) shouldSweep(s *sweepState, first, n, turn int) bool {
-	if n == 1 || p.MaxJobs < sweepShare || p.Keyed || p.hasSuspects || p.isFull() {
-		return false
-	}
-	scattered, known := false, true
-	if q := p.nextBacklog(first, n, turn); q != nil {
-		scattered, known = p.isScattered(q)
-	}
-	if known && !scattered || p.hasManyReturned(first, n) {
-		s.wholePops = n
-	}
-	s.active = s.wholePops == 0 && (known || s.active)
-	return s.active
+func (p *Picker) share() int { return min(p.MaxJobs/minSharesPerPop, maxShare) }
+
+// hasManyReturned reports whether the returned jobs of q outnumber a share. They would take the room that its unread jobs
+// leave, so the queue keeps its whole turn.
+func (p *Picker) hasManyReturned(q *queueUse) bool {
+	return int(q.pos.Ready+q.pos.Returned) > p.share()
 }
 
-// nextBacklog returns the next queue in turn that has a backlog. It returns nil if there is none, or if the queues
-// before it fill the pop.
-func (p *Picker) nextBacklog(first, n, turn int) *queueUse {
-	for i, room := 0, p.MaxJobs; i < n && room > 0; i++ {
-		if number := uint16(first + (turn+i)%n); p.topic.Active(number) {
-			q, end := p.queue(number), p.topic.End(number)
-			if q.next+minSweepBacklog <= end {
-				return q
-			}
-			room -= int(end - min(q.next, end))
-		}
-	}
-	return nil
+// hasOldBacklog reports whether q has an old backlog, and then sets q.position. That is not known while its index loads.
+func (p *Picker) hasOldBacklog(q *queueUse) bool {
+	return q.next+minBacklogJobs <= p.topic.End(q.number) && p.locateCursor(q) && q.position+recentBytes < p.LogEnd
 }
 
-// hasManyReturned reports whether n queues have too many returned jobs for a sweep. A sweep visits each queue more often
-// than whole pops do, so jobs that keep returning would take much of each answer.
-func (p *Picker) hasManyReturned(first, n int) bool {
-	room := n * maxSweepReturned
-	if p.table.At(p.Sub).Waiting <= uint64(room) {
-		return false
-	}
-	for number := first; number < first+n && room >= 0; number++ {
-		room -= int(p.table.Position(p.Sub, uint16(number)).Ready)
-	}
-	return room < 0
+// locateCursor sets q.position. If the index must be loaded first, it returns false, and the position is 0, so that the
+// next share meets that hold.
+func (p *Picker) locateCursor(q *queueUse) bool {
+	entry, verdict := p.topic.Entry(q.number, q.next)
+	q.position = entry.Position
+	return verdict != NotLoaded
 }
 
-// isScattered reports whether the next unread jobs of q lie apart in the log. That is not known while its index loads.
-func (p *Picker) isScattered(q *queueUse) (scattered, known bool) {
-	const sample = 3 // two gaps, because a single one may lie between two batches
-	var end uint64
-	for i := range uint64(sample) {
-		entry, verdict := p.topic.Entry(q.number, q.next+i)
-		if verdict == NotLoaded || entry.Position == end {
-			return false, verdict != NotLoaded
-		}
-		end = entry.Position + uint64(codec.Padded(int(entry.Size)))
-	}
-	return true, true
-}
-
-// areLarge reports whether jobs with that many bytes in all would fill a pop by their size, before their number does.
-// Fewer jobs than a share count as a share, so that one larger job does not decide.
-func (p *Picker) areLarge(jobs, bytes int) bool {
-	return bytes*p.MaxJobs > max(jobs, sweepShare)*p.MaxBytes
-}
-
-// sweep is pickQueues for a pop that sweeps. It makes further rounds while a queue has more than its share.
-func (p *Picker) sweep(s *sweepState, first, n int, turn *int) {
+// sweep is pickQueue for a queue with an old backlog, which is one of the n queues from first on. If the queue has delivered
+// a share and has more, sweep gives the rest of the pop to the oldest backlogs, and returns true.
+func (p *Picker) sweep(own *queueUse, first, n int) (swept bool) {
 	had := len(p.Rows)
-	for idle := 0; idle < n && !p.isFull() && p.Holds&AnswerFull == 0; {
-		idle++
-		if number := uint16(first + *turn%n); p.topic.Active(number) {
-			q, rows, bytes := p.queue(number), len(p.Rows), p.bytes
-			p.offerShare(q)
-			if q.atShareEnd {
-				idle = 0
+	p.beginShare(own)
+	p.pickQueue(own)
+	for own.atShareEnd && len(p.Rows) == had { // the rotation continues after the queue of the first row
+		p.offerShare(own)
+	}
+	if !own.atShareEnd {
+		return false
+	}
+	p.locateCursor(own)
+	p.backlogs = append(p.backlogs[:0], own)
+	for i := 1; i < min(n, maxSweepQueues); i++ {
+		if number := uint16(first + (int(own.number)-first+i)%n); p.topic.Active(number) {
+			if q := p.queue(number); !q.examined && p.hasOldBacklog(q) {
+				p.backlogs = append(p.backlogs, q)
 			}
-			if p.areLarge(len(p.Rows)-rows, p.bytes-bytes) {
-				s.wholePops = n
-			} else if q.keepsTurn() {
-				return
-			}
-			p.endTurn(q)
 		}
-		*turn = (*turn + 1) % n
 	}
-	if !p.isFull() && p.Holds&AnswerFull == 0 && len(p.Rows) > had { // the first queues may have used up a common limit
-		*turn = (int(p.Rows[had].Queue) + 1) % n
+	for len(p.backlogs) > 0 && !p.isFull() && p.Holds&AnswerFull == 0 {
+		i := p.oldestBacklog()
+		q := p.backlogs[i]
+		p.offerShare(q)
+		if q.atShareEnd {
+			p.locateCursor(q)
+		} else {
+			p.backlogs = slices.Delete(p.backlogs, i, i+1)
+		}
 	}
+	return true
 }
 
-// keepsTurn reports whether the plan has ended within the share of q. A queue that has delivered only returned jobs
-// gives up its turn, because they may never run out.
-func (q *queueUse) keepsTurn() bool {
-	return q.holds&(AnswerFull|RecordFull) != 0 && q.next < q.shareEnd() && (q.next > q.pos.Next || !q.served)
+func (p *Picker) oldestBacklog() (oldest int) {
+	for i, q := range p.backlogs {
+		if q.position < p.backlogs[oldest].position {
+			oldest = i
+		}
+	}
+	return oldest
 }
 
-// offerShare offers what q may deliver in its turn.
+// beginShare lets the cursor of q move by one share.
+func (p *Picker) beginShare(q *queueUse) {
+	if ahead := q.next + sweepLoadAhead; q.shareEnd == 0 && ahead < p.topic.End(q.number) {
+		p.topic.Entry(q.number, ahead)
+	}
+	q.shareEnd = q.next + uint64(p.share())
+}
+
+// offerShare offers a share of the unread jobs of q. It offers the other sources only if those may have to come first,
+// because jobs that keep returning would otherwise take much of each answer.
 func (p *Picker) offerShare(q *queueUse) {
-	switch {
-	case !q.swept:
-		q.swept, q.credit = true, p.turns.creditOf(q.number)
-		if ahead := q.next + sweepLoadAhead; ahead < p.topic.End(q.number) {
-			p.topic.Entry(q.number, ahead)
-		}
+	p.beginShare(q)
+	if !q.examined && (q.pos.ByKey || q.pos.Unseen > 0) {
 		p.pickQueue(q)
-	case q.atShareEnd:
+	} else {
 		p.offerUnread(q)
 	}
-}
-
-// shareEnd returns the offset at which the current turn of a swept queue ends.
-func (q *queueUse) shareEnd() uint64 { return q.pos.Next + uint64(q.credit+sweepShare) }
-
-// endTurn gives a queue the share of its next turn. It keeps an unused share only if it waits for its index.
-func (p *Picker) endTurn(q *queueUse) {
-	taken := int(q.next - q.pos.Next)
-	if q.holds&Loading != 0 {
-		q.credit = min(q.credit+sweepShare, taken+maxSweepCredit)
-	} else {
-		q.credit = taken
-	}
-}
-
-func (t *Turns) creditOf(queue uint16) int {
-	if int(queue) < len(t.credits) {
-		return t.credits[queue]
-	}
-	return 0
-}
-
-// commitCredit stores what a swept queue may deliver in its next turn, beyond its share.
-func (t *Turns) commitCredit(q *queueUse) {
-	for len(t.credits) <= int(q.number) {
-		t.credits = append(t.credits, 0)
-	}
-	t.credits[q.number] = q.credit - int(q.next-q.pos.Next)
 }

@@ -55,7 +55,7 @@ type testJob struct {
 
 func newTestBroker(t *testing.T, pos string, header *command) *testBroker {
 	b := &testBroker{t: t, pos: pos, table: lease.New(), jobs: map[string]*testJob{}}
-	b.terms = Terms{Group: groupID, NowMs: 1000, LogStart: logStart}
+	b.terms = Terms{Group: groupID, NowMs: 1000, LogStart: logStart, LogEnd: logStart}
 	b.terms.MaxInFlight = plenty
 	n := header.number("queues", 1)
 	if header.flag("priorities") {
@@ -106,7 +106,8 @@ func (b *testBroker) setRules(rules lease.KeyRules, maxInFlight int) {
 func (b *testBroker) send(queue uint16, size int, names []string) {
 	for _, name := range names {
 		j := &testJob{Place: Place{queue, b.End(queue)}, name: name}
-		j.entry = consumequeue.Entry{Position: uint64(logStart + len(b.jobs)), Size: uint32(size)}
+		j.entry = consumequeue.Entry{Position: b.terms.LogEnd, Size: uint32(size)}
+		b.terms.LogEnd += uint64(size)
 		if key := strings.TrimRight(name, "0123456789"); key != "" {
 			j.entry.OrderHash = codec.TagHash(key)
 		}
