@@ -37,9 +37,16 @@ type run struct {
 	window   []Entry // cache of the file's entries, beginning at the index windowAt
 	windowAt uint64
 
-	// blockStarts has the first entry of each block that a search has read, and zeros for the others.
-	blockStartsMu sync.Mutex
-	blockStarts   []sortKey
+	searched searchCache
+}
+
+// searchCache is what the searches of a run's file have read.
+type searchCache struct {
+	mu      sync.Mutex
+	starts  []sortKey // the first entry of each block, or zeros
+	block   []Entry   // the latest block, which the next recall of a bulk often needs too
+	blockAt uint64    // the index of its first entry
+	raw     []byte
 }
 
 // sortKey is the part of an Entry that byDue compares.
@@ -109,33 +116,38 @@ func (r *run) read(dst []Entry, at uint64, blocks int, raw *[]byte) ([]Entry, er
 	return dst, nil
 }
 
-// search returns an index at or before the first entry of r that is not less than from. It treats an unreadable block
-// as not less than from, which can only lower the result, so no entry is missed.
-func (r *run) search(from Entry) (at uint64) {
-	if r.mem != nil {
-		return uint64(searchEntries(r.mem, from))
-	}
+// search returns the index of the first entry of a block in the file, such that all earlier entries are less than from.
+// It also returns the entries of that block, which must not be changed, or nil if it cannot read them. An unreadable
+// block can only lower the index, so no entry is missed.
+func (r *run) search(from Entry) (at uint64, block []Entry) {
 	if from.Due < r.first {
-		return 0
+		return 0, nil
 	}
-	r.blockStartsMu.Lock()
-	defer r.blockStartsMu.Unlock()
-	if r.blockStarts == nil {
-		r.blockStarts = make([]sortKey, r.blocks())
+	c := &r.searched
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.starts == nil {
+		c.starts = make([]sortKey, r.blocks())
 	}
-	var raw []byte
-	found := sort.Search(len(r.blockStarts), func(i int) bool {
-		start := &r.blockStarts[i]
-		if start.number == 0 {
-			entries, err := r.read(nil, uint64(i)*blockEntries, 1, &raw)
+	load := func(i int) (ok bool) {
+		if at := uint64(i) * blockEntries; c.block == nil || c.blockAt != at {
+			entries, err := r.read(nil, at, 1, &c.raw)
 			if err != nil {
-				return true
+				return false
 			}
-			*start = sortKey{entries[0].Due, entries[0].Number}
+			c.block, c.blockAt, c.starts[i] = entries, at, sortKey{entries[0].Due, entries[0].Number}
 		}
-		return byDue(Entry{Due: start.due, Number: start.number}, from) >= 0
+		return true
+	}
+	later := sort.Search(len(c.starts), func(i int) bool {
+		start := &c.starts[i]
+		return start.number == 0 && !load(i) || byDue(Entry{Due: start.due, Number: start.number}, from) > 0
 	})
-	return uint64(max(found-1, 0)) * blockEntries
+	i := max(later-1, 0)
+	if load(i) {
+		block = c.block
+	}
+	return uint64(i) * blockEntries, block
 }
 
 // openRun opens the run file that l describes, and checks its header and size.

@@ -31,9 +31,6 @@ func (s *source) peek(skip skipFunc) *Entry {
 			s.entries = s.entries[1:]
 		}
 		blocks := windowBlocks
-		if s.window == nil { // a search for one entry needs no more
-			blocks = 1
-		}
 		if s.run != nil && s.topic != nil && s.at < s.run.entries {
 			block, n, ok := s.topic.seek(s.run, s.at/blockEntries, windowBlocks)
 			if !ok {
@@ -51,6 +48,14 @@ func (s *source) peek(skip skipFunc) *Entry {
 		}
 		s.window = s.entries
 		s.at += uint64(len(s.entries))
+	}
+}
+
+// seek skips the entries of the run's file that are less than from, or at least most of them.
+func (s *source) seek(from Entry) {
+	at, block := s.run.search(from)
+	if s.at <= at {
+		s.at, s.entries = at+uint64(len(block)), block[searchEntries(block, from):]
 	}
 }
 
@@ -156,7 +161,7 @@ func (x *Index) between(kind Kind, topic *uint32, from, to Entry, do func(Entry)
 			s.topic = &topicReader{topic: *topic}
 		}
 		if s.run != nil {
-			s.at = max(s.at, s.run.search(from))
+			s.seek(from)
 		}
 	}
 	skip := x.skipAndRecord(&missing)
@@ -211,7 +216,7 @@ func (x *Index) sourcesLocked(kind Kind, topic *uint32, from, to Entry) []source
 		case !r.overlaps(from, to):
 		case r.mem != nil:
 			r.readers++
-			sources = append(sources, source{entries: r.mem[max(r.search(from), r.done):], pinned: r})
+			sources = append(sources, source{entries: r.mem[max(uint64(searchEntries(r.mem, from)), r.done):], pinned: r})
 		default:
 			r.readers++
 			sources = append(sources, source{run: r, at: r.done, pinned: r})
