@@ -159,7 +159,7 @@ func TestRightsOfEveryRequest(t *testing.T) {
 	// They need no right. Lists leave out what may not be seen: TestListsOfUsers.
 	free := map[protocol.Opcode]bool{
 		protocol.OpHello: true, protocol.OpLogin: true, protocol.OpStats: true, protocol.OpListHidden: true,
-		protocol.OpListFailures: true, protocol.OpListMembers: true, protocol.OpEndWait: true, protocol.OpShowOutbox: true,
+		protocol.OpListFailures: true, protocol.OpListMembers: true, protocol.OpEndWait: true, protocol.OpShowOutbox: true, protocol.OpShowRights: true,
 		protocol.OpDeleteSchedule: true, // its right depends on the schedule: see TestRightsOfSchedules
 		protocol.OpChangeSchedule: true,
 		protocol.OpRetireSite:     true, // it needs a proof: see TestOnlyANewerSiteWithTheSameKeyStopsABroker in package standby

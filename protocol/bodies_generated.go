@@ -4158,6 +4158,32 @@ func (m *ShowOutboxAnswer) Decode(b []byte) error {
 }
 
 // Append appends the encoded body to dst.
+func (m *ShowRightsAnswer) Append(dst []byte) []byte {
+	dst = appendCount(dst, len(m.Rights))
+	for i := range m.Rights {
+		x := &m.Rights[i]
+		dst = append(dst, x.Actions)
+		dst = append(dst, uint8(x.Of))
+		dst = appendShort(dst, x.Pattern)
+	}
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *ShowRightsAnswer) Decode(b []byte) error {
+	r := reader{b: b, body: "SHOW_RIGHTS answer"}
+	m.Rights = resize(m.Rights, r.count("rights", 3, MaxRights))
+	for i := range m.Rights {
+		r.entry("rights", i)
+		x := &m.Rights[i]
+		x.Actions = r.u8("actions")
+		x.Of = NamesOf(r.u8("of"))
+		r.text("pattern", MaxFieldBytes, &x.Pattern)
+	}
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
 func (m *ShowTimelineAnswer) Append(dst []byte) []byte {
 	dst = appendCount(dst, len(m.Points))
 	for i := range m.Points {

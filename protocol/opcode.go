@@ -67,6 +67,7 @@ const (
 	OpPutUser        Opcode = 0x33
 	OpDeleteUser     Opcode = 0x34
 	OpListUsers      Opcode = 0x35
+	OpShowRights     Opcode = 0x5e
 	OpBeginBackup    Opcode = 0x36
 	OpReadBackup     Opcode = 0x37
 	OpEndBackup      Opcode = 0x38

@@ -98,6 +98,7 @@ var opcodeTable = [256]opcodeRow{
 	OpPutUser:         {name: "PUT_USER", traits: writes, action: "user update"},
 	OpDeleteUser:      {name: "DELETE_USER", traits: writes, action: "user delete"},
 	OpListUsers:       {name: "LIST_USERS", traits: repeatable | listAnswer},
+	OpShowRights:      {name: "SHOW_RIGHTS", traits: repeatable},
 	OpBeginBackup:     {name: "BEGIN_BACKUP", traits: writes | repeatable | lookup, action: "backup"},
 	OpReadBackup:      {name: "READ_BACKUP", traits: repeatable | lookup | dataAnswer | aliasesFrame},
 	OpEndBackup:       {name: "END_BACKUP", traits: repeatable | lookup},

@@ -115,6 +115,13 @@ type ListUsersAnswer struct {
 	Limits []UserLimitRow
 }
 
+// ShowRightsAnswer lists the rights of the connection's own user. Without users, it is the right to manage everything.
+//
+//wire:layout "SHOW_RIGHTS answer" Rights:max=MaxRights
+type ShowRightsAnswer struct {
+	Rights []UserRight
+}
+
 // Validate checks the name and the values, and that Secret and Rights are present only if their Set flags are.
 func (m *PutUserRequest) Validate() error {
 	s := &m.Secret

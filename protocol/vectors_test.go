@@ -734,6 +734,8 @@ func vectors() []vector {
 		request("LIST_USERS", OpListUsers, nil),
 		answer("LIST_USERS", OpListUsers, &ListUsersAnswer{Rows: []UserRow{{UserRight{MaySend, NamesOfTopics, "orders*"}, "shop"}, {Name: "till"}},
 			Limits: []UserLimitRow{{UserLimit{LimitRequests, 1000}, "shop"}}}),
+		request("SHOW_RIGHTS", OpShowRights, nil),
+		answer("SHOW_RIGHTS", OpShowRights, &ShowRightsAnswer{Rights: []UserRight{{MaySend, NamesOfTopics, "orders*"}}}),
 		request("BEGIN_BACKUP", OpBeginBackup, &BeginBackupRequest{LastPosition: 4096, LastCRC: 0x01020304}),
 		answer("BEGIN_BACKUP", OpBeginBackup, &BeginBackupAnswer{Backup: 7, First: 1 << 28, Position: 1<<28 + 8192, LastPosition: 1<<28 + 8128, LastCRC: 0x05060708,
 			Epoch: 5, SegmentBytes: 1 << 28, AtMs: 1_790_000_000_000, Continues: true, Snapshots: []SnapshotFile{{Position: 1<<28 + 4096, Bytes: 812}}}),

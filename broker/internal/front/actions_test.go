@@ -28,7 +28,7 @@ func TestEveryRequestIsAnActionOrNot(t *testing.T) {
 		protocol.OpListActions, protocol.OpMeasureGroup, protocol.OpShowDemand, protocol.OpListUsers, protocol.OpListKeys, protocol.OpShowTimeline, protocol.OpListTasks,
 		protocol.OpListHidden, protocol.OpListFailures, protocol.OpListMembers, protocol.OpPeekDelayed, protocol.OpFindDelayed,
 		protocol.OpShowKeyQueues,
-		protocol.OpListUniqueRules, protocol.OpListSchedules, protocol.OpWait, protocol.OpListSteps, protocol.OpShowOutbox,
+		protocol.OpListUniqueRules, protocol.OpListSchedules, protocol.OpWait, protocol.OpListSteps, protocol.OpShowOutbox, protocol.OpShowRights,
 		protocol.OpReadBackup, protocol.OpFollowLog, protocol.OpReadLog, protocol.OpEndBackup, protocol.OpQueryOffset, protocol.OpListOpen,
 	}
 	// What a client does with its own messages, leases and sessions.

@@ -237,6 +237,15 @@ func (qs *Queries) listUsers(o *request.Request) {
 	o.Reply(&a)
 }
 
+// showRights answers SHOW_RIGHTS.
+func (qs *Queries) showRights(o *request.Request) {
+	rights := []protocol.UserRight{{Actions: protocol.MayManage, Pattern: "*"}}
+	if o.User != nil {
+		rights = o.User.Rights
+	}
+	o.Reply(&protocol.ShowRightsAnswer{Rights: rights})
+}
+
 // showOutbox answers SHOW_OUTBOX.
 func (qs *Queries) showOutbox(o *request.Request) {
 	o.Reply(&protocol.ShowOutboxAnswer{MayHaveRelay: qs.OutboxRelays.MayExist(qs.Clock.Mono())})

@@ -61,3 +61,12 @@ func (b *Backup) End(ctx context.Context) error {
 func (b *Backup) GiveUp(ctx context.Context) error {
 	return clienthook.Of(b.client).Call(ctx, protocol.OpEndBackup, nil, &protocol.EndBackupRequest{Backup: b.Backup}, nil)
 }
+
+// OwnRights returns the rights of the client's user. A broker without users allows everything.
+//
+// Errors: client.ErrUnsupported from a broker of version 0.10.
+func OwnRights(ctx context.Context, c *client.Client) ([]protocol.UserRight, error) {
+	var answer protocol.ShowRightsAnswer
+	err := clienthook.Of(c).Call(ctx, protocol.OpShowRights, nil, nil, &answer)
+	return answer.Rights, err
+}
