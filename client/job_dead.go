@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 	"golang.org/x/time/rate"
 )
@@ -163,6 +164,7 @@ type DeadOptions struct {
 	// ErrNotAllowed, and nothing is changed.
 	To string
 	// Found is called once before anything is changed, if any dead letters match. Returning an error aborts the call.
+	// The call then takes only jobs that it has counted, so Found may ask a person. It keeps 16 bytes for each of them.
 	Found func(DeadResult) error
 	// Progress is called after each request that has changed something.
 	Progress func(DeadResult)
@@ -257,6 +259,9 @@ func (r *bulkRun) do(ctx context.Context, pages jobPages) (DeadResult, error) {
 		r.limit = rate.NewLimiter(rate.Limit(o.Rate), r.maxPerRequest)
 	}
 	q.Messages = false
+	if pages.counted, _ = ctx.Value(clienthook.CountedKey{}).(*clienthook.Counted); pages.counted == nil && o.Found != nil && !o.DryRun {
+		pages.counted = new(clienthook.Counted)
+	}
 	counted := pages
 	newest, err := r.count(ctx, &counted)
 	if err == nil && !o.DryRun && r.result.Matched == 0 && q.ID != (MessageID{}) {
@@ -292,6 +297,9 @@ func (r *bulkRun) noMatch(group string, id MessageID) error {
 
 // count counts the matching jobs in r.result, and returns the latest DiedAt among them.
 func (r *bulkRun) count(ctx context.Context, pages *jobPages) (newest time.Time, err error) {
+	if pages.counted != nil {
+		defer pages.counted.Close()
+	}
 	readable := "" // the last topic that was checked; letters are listed by topic
 	for !pages.over {
 		page, err := pages.next(ctx)
@@ -300,6 +308,9 @@ func (r *bulkRun) count(ctx context.Context, pages *jobPages) (newest time.Time,
 		}
 		r.result.Matched += uint64(len(page))
 		for i := range page {
+			if pages.counted != nil {
+				pages.counted.Add(page[i].ID)
+			}
 			if page[i].DiedAt.After(newest) {
 				newest = page[i].DiedAt
 			}

@@ -30,8 +30,8 @@ func isTerminal(w any) bool {
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-const askHelp = `At a terminal, the command asks for confirmation if messages would be lost. --yes skips the
-question, and scripts are never asked.`
+const askHelp = `At a terminal, the command asks for confirmation if messages would be lost, and once more if the
+numbers have changed meanwhile. --yes skips the questions, and scripts are never asked.`
 
 // withConfirmation is like asks, for a destructive command, and adds --yes to c. At a terminal it first calls lost,
 // which describes what would be lost, and asks for confirmation unless the description is empty.
@@ -45,24 +45,43 @@ func (a *app) withConfirmation(
 	return a.connects(func(ctx context.Context, c *client.Client, args []string) error {
 		name := args[0]
 		if !yes && isTerminal(a.stdin) && isTerminal(a.stderr) {
-			counting, cancel := context.WithTimeout(ctx, countPatience)
-			defer cancel()
-			what, err := lost(counting, c, name)
-			// The deletion itself reports a missing topic or group.
-			missing := errors.Is(err, client.ErrTopicNotFound) || errors.Is(err, client.ErrGroupNotFound)
-			if err != nil && !missing {
-				what = fmt.Sprintf("What would be lost could not be counted (%s).", inWords(err))
-			}
-			if what != "" {
-				if err := a.confirm(ctx, fmt.Sprintf("%s %s %s %s", what, verb, kind, name)); err != nil {
-					return err
+			err := a.confirmLoss(ctx, fmt.Sprintf("%s %s %s", verb, kind, name), func() string {
+				counting, cancel := context.WithTimeout(ctx, countPatience)
+				defer cancel()
+				what, err := lost(counting, c, name)
+				// The deletion itself reports a missing topic or group.
+				missing := errors.Is(err, client.ErrTopicNotFound) || errors.Is(err, client.ErrGroupNotFound)
+				if err != nil && !missing {
+					return fmt.Sprintf("What would be lost could not be counted (%s).", inWords(err))
 				}
+				return what
+			})
+			if err != nil {
+				return err
 			}
 		}
 		ctx, cancel := context.WithTimeout(ctx, a.timeout)
 		defer cancel()
 		return f(ctx, c, name)
 	})
+}
+
+// confirmLoss asks about a deletion, unless describe returns "". A deletion cannot spare what has arrived since the
+// question, so a changed description needs a second answer. That one covers later arrivals, because a busy topic never
+// stops changing.
+func (a *app) confirmLoss(ctx context.Context, question string, describe func() string) error {
+	asked := describe()
+	if asked == "" {
+		return nil
+	}
+	if err := a.confirm(ctx, asked+" "+question); err != nil {
+		return err
+	}
+	current := describe()
+	if current == asked || current == "" {
+		return nil
+	}
+	return a.confirm(ctx, fmt.Sprintf("That has changed: %s Whatever else arrives until you answer is lost too. %s", current, question))
 }
 
 // confirm asks a yes/no question at the terminal. It returns errNothingDone unless the answer is yes.

@@ -9,10 +9,12 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/leasemq/leasemq/bench"
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 )
 
@@ -164,6 +166,103 @@ func TestDropAsksAtTheTerminal(t *testing.T) {
 			t.Errorf("answered with y: exit code %d, %s%s", r.code, r.stdout, r.stderr)
 		}
 	})
+}
+
+// interrupted runs a command against b at a terminal. It calls meanwhile while the first question is open, answers
+// it with yes, and any other with no. What the terminal shows is in stderr.
+func interrupted(t *testing.T, b *bench.Child, meanwhile func(), args ...string) (r result) {
+	t.Helper()
+	person, program := openTerminal(t)
+	var stdout bytes.Buffer
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	go func() {
+		defer program.WriteString("the end\n")
+		r.code = run(ctx, t, append(args, "--addr", b.Addr), program, &stdout, program)
+	}()
+	shown, answered, buf := "", 0, make([]byte, 4096)
+	for !strings.Contains(shown, "the end") {
+		n, err := person.Read(buf)
+		noError(t, err)
+		if shown += string(buf[:n]); strings.Count(shown, "[y/N]") > answered {
+			answer := "n"
+			if answered == 0 {
+				meanwhile()
+				answer = "y"
+			}
+			fmt.Fprintln(person, answer)
+			answered++
+		}
+	}
+	r.stdout, r.stderr = stdout.String(), shown
+	return r
+}
+
+func TestCommandsSpareWhatArrivesDuringTheirQuestion(t *testing.T) {
+	t.Parallel()
+	b := startBroker(t, testdir.New(t), "")
+	c, err := client.Dial(t.Context(), b.Addr, client.Options{})
+	noError(t, err)
+	defer c.Close()
+	send := func(t *testing.T, name string, delay time.Duration) {
+		_, err := c.Producer(client.ProducerOptions{}).Send(t.Context(), &client.Message{Topic: name, Tag: "x", Delay: delay})
+		noError(t, err)
+	}
+	pop := func(t *testing.T, name string) (*client.Session, *client.Delivery) {
+		s, err := c.Register(t.Context(), name, client.RegisterOptions{})
+		noError(t, err)
+		batch, err := s.Pop(t.Context(), client.PopOptions{Topic: name, Max: 1, Await: patience})
+		noError(t, err)
+		return s, batch.Deliveries[0]
+	}
+	ready := func(t *testing.T, name string) { send(t, name, 0) }
+	delayed := func(t *testing.T, name string) { send(t, name, time.Hour) }
+	dead := func(t *testing.T, name string) {
+		ready(t, name)
+		s, d := pop(t, name)
+		noError(t, s.Reject(t.Context(), d, "no"))
+	}
+	retrying := func(t *testing.T, name string) {
+		s, d := pop(t, name)
+		noError(t, s.Fail(t.Context(), d, "busy"))
+	}
+	for i, x := range []struct {
+		command string
+		sent    int // before the first call of add
+		add     func(t *testing.T, name string)
+		says    string
+		left    uint64 // open, dead and delayed jobs
+	}{
+		{"dlq drop --everything --group N", 0, dead, "dropped 1 of 1", 1},
+		{"retry cancel --everything --group N", 2, retrying, "cancelled 1 of 1", 1},
+		{"delay recall --tag x --topic N", 0, delayed, "recalled 1 of 1", 1},
+		{"group reset --to latest N", 0, ready, "1 is skipped", 1},
+		{"group reset --to latest --drop-dead N", 0, dead, "have died since the question", 2},
+		{"topic purge N", 0, ready, "That has changed", 2},
+		{"group delete N", 0, dead, "That has changed", 2},
+	} {
+		t.Run(x.command, func(t *testing.T) {
+			name := fmt.Sprint("n", i)
+			noError(t, c.CreateTopicWith(t.Context(), name, client.TopicOptions{Queues: 2}),
+				c.CreateGroupWith(t.Context(), name, client.GroupOptions{BackOff: client.BackOffFixed, BackOffMin: time.Hour}))
+			_, err := c.Subscribe(t.Context(), name, name, client.SubscribeOptions{})
+			noError(t, err)
+			for range x.sent {
+				ready(t, name)
+			}
+			x.add(t, name)
+			r := interrupted(t, b, func() { x.add(t, name) }, strings.Fields(strings.ReplaceAll(x.command, "N", name))...)
+			rows, err := c.Backlog(t.Context(), client.BacklogFilter{Topic: name})
+			noError(t, err)
+			var left uint64
+			for _, row := range rows {
+				left += row.Open + row.Dead + row.Delayed
+			}
+			if left != x.left || !strings.Contains(r.stdout+r.stderr, x.says) {
+				t.Errorf("%d jobs are left, want %d and %q:\n%s%s", left, x.left, x.says, r.stderr, r.stdout)
+			}
+		})
+	}
 }
 
 // conversing runs a command against b at a terminal. Each answer is typed when its question is there: question, answer,

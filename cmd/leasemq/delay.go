@@ -369,12 +369,20 @@ func (a *app) noteDelayed(ctx context.Context, c *client.Client, f client.Backlo
 
 var delayedMessages = &jobState{noun: "delayed message"}
 
-// recallMatching recalls all delayed messages of a topic that match.
+// recallMatching recalls the delayed messages of a topic that match when it counts them.
 func (a *app) recallMatching(ctx context.Context, c *client.Client, m delayedMatch, f *handleFlags) (err error) {
 	var result handledLine
-	if result.Matched, err = a.countDelayed(ctx, c, f.topic, m); err != nil {
+	var ids []client.DelayedID
+	err = a.eachDelayedPage(ctx, c, f.topic, m, func(_ context.Context, list []client.DelayedInfo) error {
+		for i := range list {
+			ids = append(ids, list[i].ID)
+		}
+		return nil
+	})
+	if err != nil {
 		return err
 	}
+	result.Matched = uint64(len(ids))
 	matching := delayedMessages.matching(result.Matched, f.topic)
 	if f.options.DryRun || result.Matched == 0 {
 		return a.print(result, func(w io.Writer) { fmt.Fprintln(w, matching) })
@@ -384,10 +392,12 @@ func (a *app) recallMatching(ctx context.Context, c *client.Client, m delayedMat
 			return err
 		}
 	}
-	err = a.eachDelayedPage(ctx, c, f.topic, m, func(ctx context.Context, list []client.DelayedInfo) error {
-		return recallPage(ctx, c, f.topic, list, &result)
-	})
-	if result.Matched = max(result.Matched, result.Done); err == nil {
+	for page := range slices.Chunk(ids, protocol.MaxListDelayed) {
+		if err = a.recallPage(ctx, c, f.topic, page, &result); err != nil {
+			break
+		}
+	}
+	if err == nil {
 		result.Gone = result.Matched - result.Done
 	} else {
 		a.note("run the same command again to process the rest")
@@ -402,11 +412,9 @@ func (a *app) recallMatching(ctx context.Context, c *client.Client, m delayedMat
 }
 
 // recallPage recalls the listed messages, and counts those that were still delayed.
-func recallPage(ctx context.Context, c *client.Client, topic string, list []client.DelayedInfo, result *handledLine) error {
-	ids := make([]client.DelayedID, len(list))
-	for i := range list {
-		ids[i] = list[i].ID
-	}
+func (a *app) recallPage(ctx context.Context, c *client.Client, topic string, ids []client.DelayedID, result *handledLine) error {
+	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
 	errs, failure := clienthook.Of(c).Recall(ctx, topic, ids...)
 	for _, err := range errs {
 		if err == nil {

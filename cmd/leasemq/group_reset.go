@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/text/timetext"
 )
 
@@ -77,8 +78,9 @@ there, and commits from before the reset are refused. Dead letters stay dead and
 again. Suspended jobs are kept too, except by --to latest, which ends them.
 
 --dry-run prints how many messages would be delivered again and how many would be skipped. At a
-terminal, the command prints the same and asks for confirmation. --yes skips the question, and
-scripts are never asked.
+terminal, the command prints the same and asks for confirmation. Messages that arrive while it asks
+are not skipped, and the suspended jobs are then kept. --yes skips the question, and scripts are never
+asked.
 
 Times: ` + pastMomentHelp + ".",
 		PreRunE: func(c *cobra.Command, _ []string) error {
@@ -171,9 +173,13 @@ func (r *resetLine) words() string {
 }
 
 func (a *app) resetGroup(ctx context.Context, c *client.Client, group string, f *resetFlags) error {
+	var preview []client.ResetQueue // what the user has confirmed
 	call := func(o client.ResetOptions) ([]client.ResetQueue, error) {
 		ctx, cancel := context.WithTimeout(ctx, a.timeout)
 		defer cancel()
+		if preview != nil {
+			return summary.ResetAsPreviewed(ctx, c, group, f.to.at, o, preview)
+		}
 		list, err := c.ResetGroup(ctx, group, f.to.at, o)
 		// A group that is hidden from the user seems to have no topics. Report the missing right instead.
 		if o.Topic == "" && errors.Is(err, client.ErrTopicNotFound) {
@@ -201,6 +207,7 @@ func (a *app) resetGroup(ctx context.Context, c *client.Client, group string, f 
 		if err := a.confirm(ctx, resetLineOf(group, f, list).words()+". Reset the group"); err != nil {
 			return err
 		}
+		preview = list
 	}
 	list, err := call(f.options)
 	if len(list) == 0 && err != nil {

@@ -219,9 +219,9 @@ func (a *app) leaseRelease() *cobra.Command {
 	var f leaseFlags
 	c := &cobra.Command{
 		Use:   "release --group G ID...",
-		Short: "End leases, so that other consumers get the messages",
-		Long: `Ends leases, so that other consumers of the group get the messages at once. The previous holder is
-told to stop, and its late ack is refused. The attempt is counted, but not as a failure.
+		Short: "End leases, so that the messages are delivered again",
+		Long: `Ends leases, so that the messages are ready again at once. The previous holder is told to stop, and
+its late ack is refused, but it may get a message again. The attempt is counted, but not as a failure.
 
 The exit code is 1 if any of the messages was not leased.`,
 		Args: cobra.MinimumNArgs(1),
