@@ -134,6 +134,7 @@ var questions = map[string]answerer{
 	"cluster":  cluster,
 	"previews": previews,
 	"forms":    forms,
+	"rights":   rights,
 	"search":   search,
 	"result":   resultFile,
 	"blocked":  ofGroup(func(b *client.Backlog) uint64 { return b.ForKeys }, blocked),

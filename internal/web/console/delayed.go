@@ -37,43 +37,57 @@ var delayedFields = []string{"due", "key", "task", "tag", "id"}
 type delayedQuery struct {
 	from, until time.Time // bounds of the due time; zero for no bound
 	key, tag    string
-	word        string // part of the key, the tag or the unique key
+	words       []string // in lower case; each is a part of the key, the tag or the unique key
 	id          string
 	search      func(client.DelayedID) bool // nil unless the filter is read as a search
 }
 
 func readDelayedQuery(text string, now time.Time) (d delayedQuery, err error) {
+	set := func(field *string, value string) {
+		if *field != "" && *field != value {
+			err = badRequest{fmt.Errorf("%q and %q: one of them is possible", *field, value)}
+		}
+		*field = value
+	}
 	splitFilter(text, func(name string) bool { return slices.Contains(delayedFields, name) }, func(name, value string) {
 		switch name {
 		case "due":
-			if len(value) < 2 {
+			if value == "<" || value == ">" {
 				return // the user is still typing
 			}
 			at, wrong := readMoment(timetext.Future, value[1:], now)
 			switch {
 			case wrong != nil || value[0] != '<' && value[0] != '>':
 				err = badRequest{fmt.Errorf("due:%s: a time like >2h or <2026-12-24T15:00 (UTC) is needed", value)}
-			case value[0] == '<':
+			case value[0] == '<' && (d.until.IsZero() || at.Before(d.until)):
 				d.until = at
-			default:
+			case value[0] == '>' && at.After(d.from):
 				d.from = at
 			}
 		case "id":
-			d.id = value
+			set(&d.id, value)
 		case "task", "tag":
-			d.tag = value
+			set(&d.tag, value)
 		case "key":
-			d.key = value
+			set(&d.key, value)
 		default:
-			d.word = value
+			d.words = append(d.words, strings.ToLower(value))
 		}
 	})
 	return d, err
 }
 
+// fits reports whether a message has the key, the tag and all words of the query, and matches its search.
+func (d *delayedQuery) fits(m *client.DelayedInfo) bool {
+	shown := strings.ToLower(m.Key + "\n" + m.Tag + "\n" + m.UniqueKey)
+	return (d.key == "" || m.Key == d.key) && (d.tag == "" || m.Tag == d.tag) &&
+		!slices.ContainsFunc(d.words, func(word string) bool { return !strings.Contains(shown, word) }) &&
+		(d.search == nil || d.search(m.ID))
+}
+
 // readMoment reads a time with timetext.Future or timetext.Past. A time without a zone is in UTC.
 func readMoment(parse func(string, time.Time) (time.Time, error), text string, now time.Time) (time.Time, error) {
-	if at, err := parse(text, now.UTC()); err == nil {
+	if at, err := parse(strings.TrimPrefix(strings.TrimSpace(text), "at "), now.UTC()); err == nil {
 		return at, nil
 	}
 	return time.Time{}, badRequest{fmt.Errorf("%q: a time like 2h or 2026-12-24T15:00 (UTC) is needed", text)}
@@ -151,9 +165,7 @@ func nextDelayed(ctx context.Context, pages *client.DelayedPages, query *delayed
 			if !query.until.IsZero() && m.Due.After(query.until) {
 				return rows, true, true, nil
 			}
-			if strings.Contains(m.Key, query.key) && (query.tag == "" || m.Tag == query.tag) &&
-				(strings.Contains(m.Key, query.word) || strings.Contains(m.Tag, query.word) || strings.Contains(m.UniqueKey, query.word)) &&
-				(query.search == nil || query.search(m.ID)) {
+			if query.fits(&m) {
 				rows = append(rows, delayedRow{m.ID.ID.String(), m.ID.String(), m.Due.UTC(), m.Tag, m.Key, m.Queue, m.BornAt.UTC(), m.Bytes, m.UniqueKey})
 			}
 		}
@@ -230,6 +242,9 @@ func reschedule(ctx context.Context, broker *client.Client, q url.Values) (any, 
 		if at, err = readMoment(timetext.Future, q.Get("when"), time.Now()); err != nil {
 			return nil, err
 		}
+	}
+	if after < 0 || !at.IsZero() && time.Since(at) > time.Minute { // "now" and the current minute are no mistakes
+		return nil, badRequest{fmt.Errorf("%q is in the past. To deliver the message at once, write now", q.Get("when"))}
 	}
 	r, err := broker.Reschedule(ctx, q.Get("topic"), name, after, at)
 	if err != nil {

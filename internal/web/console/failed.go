@@ -16,6 +16,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/jobsearch"
 	"github.com/leasemq/leasemq/internal/admin/summary"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/text/timetext"
 )
 
@@ -132,7 +133,7 @@ func (of *failedJobs) query(q url.Values) (d client.DeadQuery, err error) {
 		case "id":
 			set(&id, value)
 		case "died", "failed":
-			if len(value) < 2 {
+			if value == "<" || value == ">" {
 				return // the user is still typing
 			}
 			ago, wrong := timetext.Duration(value[1:])
@@ -264,6 +265,9 @@ func (of *failedJobs) selected(change summary.Change) bulkCall {
 		if err != nil {
 			return client.BulkResult{}, err
 		}
+		if filter, _ := of.query(url.Values{"q": q["q"]}); filter == (client.DeadQuery{}) && query.Filter == nil && strings.TrimSpace(q.Get("q")) != "" {
+			return client.BulkResult{}, badRequest{fmt.Errorf("the filter %q is incomplete", q.Get("q"))}
+		}
 		if !o.DryRun && query == (client.DeadQuery{}) && strings.TrimSpace(q.Get("all")) == "" {
 			return client.BulkResult{}, badRequest{errors.New("neither a kind of error nor a message was named")}
 		}
@@ -284,17 +288,19 @@ func cancelOpen(
 	return broker.CancelMessages(ctx, q.Get("group"), query, o)
 }
 
-// matching counts the jobs that the call would change. If counting takes longer than lookTime, the answer is a lower
-// bound and has "more" set.
+// matching counts the jobs that the call would change, and returns a ticket for them. If counting takes longer than
+// lookTime, the answer covers the first jobs and has "more" set.
 func (call bulkCall) matching(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 	within, cancel := context.WithTimeout(ctx, lookTime)
 	defer cancel()
-	result, err := call(within, broker, q, client.BulkOptions{DryRun: true})
+	counted := new(clienthook.Counted)
+	result, err := call(context.WithValue(within, clienthook.CountedKey{}, counted), broker, q, client.BulkOptions{DryRun: true})
 	more := err != nil && within.Err() != nil && ctx.Err() == nil
-	if more {
-		err = nil
+	if err != nil && !more {
+		return nil, err
 	}
-	return map[string]any{"matched": count(result.Matched), "more": more}, err
+	counted.Close()
+	return map[string]any{"matched": count(result.Matched), "more": more, "ticket": newTicket(counted, result.Matched)}, nil
 }
 
 // bulkAnswer says how many jobs matched and how many are done, so that the page can continue with the rest.
@@ -313,11 +319,17 @@ func (call bulkCall) act(ctx context.Context, broker *client.Client, q url.Value
 
 // change changes jobs for at most actTime.
 func (call bulkCall) change(ctx context.Context, broker *client.Client, q url.Values) (bulkAnswer, error) {
-	within, cancel := context.WithTimeout(ctx, actTime)
+	counted, err := ticketOf[clienthook.Counted](q)
+	if err != nil {
+		return bulkAnswer{}, err
+	}
+	within, cancel := context.WithTimeout(context.WithValue(ctx, clienthook.CountedKey{}, counted), actTime)
 	defer cancel()
 	began := time.Now().UTC()
 	result, err := call(within, broker, q, client.BulkOptions{Everything: true}) // the page has shown the count, and asked
-	if err != nil && within.Err() != nil && ctx.Err() == nil {                   // the rest is for the next request
+	if err == nil {
+		endTicket(q)
+	} else if within.Err() != nil && ctx.Err() == nil { // the rest is for the next request
 		if err = nil; result.Done+result.Gone == 0 {
 			err = fmt.Errorf(
 				"nothing was done: finding the matches takes longer than %v. Choose one error, or "+

@@ -1,13 +1,17 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
 	"errors"
+	"fmt"
+	"hash/crc32"
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -20,7 +24,7 @@ import (
 // itself decides what the user may see and do. A random cookie ties the browser to its log-in.
 
 const (
-	cookieName = "leasemq-console"
+	cookiePrefix = "leasemq-console-"
 	// loginIdle is how long an unused log-in lasts. An open page keeps its log-in in use.
 	loginIdle = 4 * time.Hour
 	// mostLogins limits the number of log-ins. Beyond it, the least recently used one ends.
@@ -52,21 +56,27 @@ type logins struct {
 
 // of returns the log-in of a request, or nil, and restarts its idle timer.
 func (l *logins) of(r *http.Request) *login {
-	cookie, err := r.Cookie(cookieName)
-	if err != nil {
-		return nil
-	}
+	cookies := r.Cookies()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	x := l.byHash[sha256.Sum256([]byte(cookie.Value))]
-	if x != nil && webport.IsRemote(r) && !x.remote {
-		return nil
+	for _, cookie := range cookies {
+		if !strings.HasPrefix(cookie.Name, cookiePrefix) {
+			continue
+		}
+		if x := l.byHash[sha256.Sum256([]byte(cookie.Value))]; x != nil && (x.remote || !webport.IsRemote(r)) {
+			x.usedAt = time.Now()
+			x.idle.Reset(l.idle)
+			return x
+		}
 	}
-	if x != nil {
-		x.usedAt = time.Now()
-		x.idle.Reset(l.idle)
-	}
-	return x
+	return nil
+}
+
+// newCookie returns the cookie for a log-in. A browser shares its cookies between all ports of a host, so the name depends
+// on the console's address. The page sends that as "at", because a proxy hides it.
+func newCookie(r *http.Request, value string) *http.Cookie {
+	name := fmt.Sprintf("%s%08x", cookiePrefix, crc32.ChecksumIEEE([]byte(cmp.Or(r.URL.Query().Get("at"), r.Host))))
+	return &http.Cookie{Name: name, Value: value, Path: "/", HttpOnly: true, SameSite: http.SameSiteStrictMode, Secure: secure(r)}
 }
 
 // add stores a log-in and returns the value of its cookie. It returns false once the console is closed.
@@ -194,7 +204,7 @@ func (c *Console) logIn(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	c.logins.end(c.logins.of(r)) // end the browser's previous log-in
-	http.SetCookie(w, &http.Cookie{Name: cookieName, Value: cookie, Path: "/", HttpOnly: true, SameSite: http.SameSiteStrictMode, Secure: secure(r)})
+	http.SetCookie(w, newCookie(r, cookie))
 	w.Header().Set(userHeader, user)
 	writeJSON(w, http.StatusOK, struct{}{})
 }
@@ -214,7 +224,9 @@ func once(l client.Login, over func()) client.Login {
 
 func (c *Console) logOut(w http.ResponseWriter, r *http.Request) {
 	c.logins.end(c.logins.of(r))
-	http.SetCookie(w, &http.Cookie{Name: cookieName, Path: "/", MaxAge: -1, HttpOnly: true, SameSite: http.SameSiteStrictMode, Secure: secure(r)})
+	ended := newCookie(r, "")
+	ended.MaxAge = -1
+	http.SetCookie(w, ended)
 	writeJSON(w, http.StatusOK, struct{}{})
 }
 

@@ -7,19 +7,43 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/text/timetext"
 )
 
-// reset moves a group's position in all topics that it reads. With the parameter "dry", it only reports the effect.
+// resetPreview is a reset that the page asks about.
+type resetPreview struct {
+	to     client.Position
+	queues []client.ResetQueue
+}
+
+// reset moves a group's position in all topics that it reads. With the parameter "dry", it only reports the effect, and
+// returns a ticket for it.
 func reset(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
+	preview, err := ticketOf[resetPreview](q)
+	if err != nil {
+		return nil, err
+	}
+	group, dry := q.Get("group"), q.Get("dry") != ""
+	if preview != nil && !dry {
+		endTicket(q)
+		list, err := summary.ResetAsPreviewed(ctx, broker, group, preview.to, client.ResetOptions{}, preview.queues)
+		return resetEffect(preview.to, list), err
+	}
 	to, err := readPosition(q.Get("to"))
 	if err != nil {
 		return nil, err
 	}
-	list, err := broker.ResetGroup(ctx, q.Get("group"), to, client.ResetOptions{DryRun: q.Get("dry") != ""})
-	if err != nil {
-		return nil, err
+	list, err := broker.ResetGroup(ctx, group, to, client.ResetOptions{DryRun: dry})
+	effect := resetEffect(to, list)
+	if dry && err == nil {
+		const jobsPerQueue = 6 // a row takes as much memory as so many ids
+		effect["ticket"] = newTicket(&resetPreview{to, list}, uint64(jobsPerQueue*len(list)))
 	}
+	return effect, err
+}
+
+func resetEffect(to client.Position, list []client.ResetQueue) map[string]any {
 	var again, passed, held, kept, ended uint64
 	for _, x := range list {
 		again, passed, held = again+x.Again, passed+x.Passed, held+x.Leased
@@ -28,7 +52,7 @@ func reset(ctx context.Context, broker *client.Client, q url.Values) (any, error
 	return map[string]any{
 		"to": to.String(), "again": count(again), "passed": count(passed), "held": count(held),
 		"suspended_kept": count(kept), "suspended_ended": count(ended),
-	}, nil
+	}
 }
 
 // readPosition parses "earliest", "latest", a time in UTC, or a duration that means that long ago.

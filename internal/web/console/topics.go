@@ -68,8 +68,11 @@ func topics(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 		}
 		if until := rules[x.ID].UniqueUntil; until != protocol.UniqueUntilWindow {
 			rows[i].Unique = until.String()
-			if unique, err := plumbing.UniqueRules(ctx, broker, x.Name); err != nil || unique.Topic.ForMs != 0 { // an older broker has a limit
+			switch unique, err := plumbing.UniqueRules(ctx, broker, x.Name); {
+			case errors.Is(err, client.ErrUnsupported), err == nil && unique.Topic.ForMs != 0: // a broker of 0.10 always has a limit
 				rows[i].Unique += ", at most " + protocol.TextOfMs(uint64(x.UniqueKeyMs))
+			case err != nil && !errors.Is(err, client.ErrTopicNotFound): // the topic may just have been deleted
+				return nil, err
 			}
 		}
 	}
@@ -137,9 +140,14 @@ func stored(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 		return nil, err
 	}
 	slices.SortStableFunc(rows, func(a, b storedRow) int { return b.Sent.Compare(a.Sent) })
+	delayed := broker.DelayedPages(topics[i].Name, time.Time{})
+	if _, err := delayed.Next(ctx, 1); err != nil {
+		return nil, err
+	}
 	chosen, err := chooseJobs(ctx, broker, rows, q)
 	return map[string]any{
 		"list": chosen, "queues": queues, "looked": min(queues, maxLookedQueues), "searched": searched, "unreadable": peeked.unreadable,
+		"delayed": count(delayed.Pending),
 	}, err
 }
 

@@ -209,6 +209,22 @@ func (b *tab) press(within, text string) {
 	b.keys("\r")
 }
 
+// refresh has the page shown again, and waits for that.
+func (b *tab) refresh() {
+	b.t.Helper()
+	b.do(`window.before = document.getElementById("title").firstChild; dispatchEvent(new Event("renew"))`)
+	b.until(`!window.before.isConnected`)
+}
+
+// logIn fills in the form, and waits until it is gone.
+func (b *tab) logIn(user, password string) {
+	b.t.Helper()
+	b.until(`document.querySelector("#login [name=user]")`)
+	b.do(fmt.Sprintf(`login.elements.user.value = %q; login.elements.password.value = %q`, user, password))
+	b.press("#login", "Log in")
+	b.until(`!document.getElementById("login")`)
+}
+
 // keys types text, in which "\r", "\t" and kb.Escape press Enter, Tab and Escape.
 func (b *tab) keys(keys string) {
 	b.t.Helper()

@@ -31,5 +31,23 @@ func TestPageMarksOldDataWithoutALeader(t *testing.T) {
 	}
 	missing.Store(false)
 	b.shows("invoices")
-	b.until(`!document.getElementById("notice").textContent && !document.querySelector("main.old")`)
+	b.until(`!document.getElementById("stale").textContent && !document.querySelector("main.old")`)
+}
+
+func TestLoginEndsWithTheLeader(t *testing.T) {
+	w := startWork(t)
+	w.AddUsers()
+	missing := consoletest.WatchLeader(w.Console)
+	b := openTab(t, w.URL)
+	b.logIn("ada", "s3cret")
+	b.open("failed?group=cards")
+	b.press("td", "Drop")
+	b.shows("Drop 2 messages?")
+
+	missing.Store(true)
+	b.press("dialog", "Drop")
+	b.until(`notice.textContent.includes("no leader") && document.querySelector("main.old")`)
+	missing.Store(false)
+	b.logIn("ada", "s3cret")
+	b.shows("Dead letters: 3 messages of cards")
 }

@@ -1,9 +1,14 @@
 package browsertest
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/chromedp/chromedp"
+
+	"github.com/leasemq/leasemq/client"
 )
 
 // TestLogInForm: the page asks, shows what the user may see, and forgets it.
@@ -29,4 +34,99 @@ func TestLogInForm(t *testing.T) {
 	if strings.Contains(eval[string](b, "document.body.innerText"), "payments") {
 		t.Error("the page still shows what ada may see")
 	}
+}
+
+func TestNextUserSeesNothingOfThePreviousOne(t *testing.T) {
+	w := startWork(t)
+	w.AddUsers()
+	right, err := client.ParseRight("look group:cards")
+	if err := errors.Join(err, w.Client.SetRights(t.Context(), "guest", right)); err != nil {
+		t.Fatal(err)
+	}
+	b := openTab(t, w.URL)
+	const post = `void fetch("api/%s", { method: "POST", headers: { "X-Leasemq-Console": "1" }, body: new URLSearchParams(%q) })
+		.then(() => dispatchEvent(new Event("renew")))`
+	const payloads = `[...document.querySelectorAll("td.payload div")].map((cell) => cell.textContent).join("")`
+	b.logIn("ada", "s3cret")
+	b.open("failed?group=cards&each=1")
+	b.until(payloads + `.includes("onerror")`)
+
+	b.do(fmt.Sprintf(post, "logout", "")) // the login ends without the page's knowledge
+	b.until(`document.getElementById("login")`)
+	if shown := eval[string](b, payloads); shown != "" {
+		t.Errorf("behind the form, the page shows %s", shown)
+	}
+	b.logIn("guest", "gu3st")
+	b.shows("log out guest")
+	b.until(payloads)
+	if shown := eval[string](b, payloads); strings.Contains(shown, "onerror") {
+		t.Fatalf("guest sees %s", shown)
+	}
+
+	b.do("window.old = true;" + fmt.Sprintf(post, "login", "user=ada&password=s3cret")) // as in another tab
+	b.until("!window.old")
+	b.shows("log out ada")
+}
+
+func TestFailedLogoutIsReported(t *testing.T) {
+	w := startWork(t)
+	w.AddUsers()
+	s, b := openBetween(t, w, nil)
+	b.logIn("ada", "s3cret")
+	b.shows("payments")
+	s.down.Store(true)
+	b.press("header", "log out ada")
+	b.shows("You are still logged in")
+}
+
+// logInToBoth logs one browser in to two consoles, and returns to the first.
+func logInToBoth(t *testing.T, first, second string) *tab {
+	t.Helper()
+	b := openTab(t, first)
+	b.logIn("ada", "s3cret")
+	b.run(chromedp.Navigate(second))
+	b.logIn("guest", "gu3st")
+	b.run(chromedp.Navigate(first))
+	b.until(`document.getElementById("login") || !document.getElementById("logout").hidden`)
+	if text := eval[string](b, "document.body.innerText"); !strings.Contains(text, "log out ada") {
+		t.Fatalf("the second login has ended the first:\n%s", text)
+	}
+	return b
+}
+
+func TestConsolesOnOneHostHaveSeparateLogins(t *testing.T) {
+	one, two := startWork(t), startWork(t)
+	one.AddUsers()
+	two.AddUsers()
+	logInToBoth(t, one.URL, two.URL)
+}
+
+func TestUserIsOfferedOnlyAllowedButtons(t *testing.T) {
+	w := startWork(t)
+	w.PutSchedules(t)
+	w.AddUsers()
+	b := openTab(t, w.URL)
+	b.logIn("guest", "gu3st")
+	const buttons = `[...document.querySelectorAll("main button:not(th *, .period *)")].map((b) => b.textContent).filter((text) => text !== "Copy").join()`
+	for _, address := range []string{
+		"group?group=cards", "failed?each=1", "leases", "consumers", "delayed", "schedules", "topics?topic=payments", "",
+		"message?id=" + w.Sent[4].String(), "message?id=" + w.Failed[0].String(),
+	} {
+		b.open(address)
+		b.refresh()
+		if got := eval[string](b, buttons); got != "" {
+			t.Errorf("%q offers %s", address, got)
+		}
+	}
+
+	look, err := client.ParseRight("look *")
+	manage, err2 := client.ParseRight("manage group:c?r*")
+	if err := errors.Join(err, err2, w.Client.SetRights(t.Context(), "guest", look, manage), w.Client.PauseGroup(t.Context(), "cards", 0)); err != nil {
+		t.Fatal(err)
+	}
+	b.open("")
+	b.shows("Paused")
+	b.do(`[...document.querySelectorAll(".findings li")].find((x) => x.innerText.startsWith("Paused")).querySelector("a").click()`)
+	b.press("#actions", "Resume")
+	b.shows("cards is resumed")
 }

@@ -58,6 +58,7 @@ func TestQueuesOfAnAssignedGroup(t *testing.T) {
 	}
 
 	b := openTab(t, w.URL)
+	b.resize(1280, 800)
 	b.shows("owners assigned")
 	b.resize(390, 800)
 	b.open("group?group=owners")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -44,12 +45,27 @@ type between struct {
 	answers map[string]any // by path, as in topics
 	asked   atomic.Int64
 	updated atomic.Bool // the page is another one
+	down    atomic.Bool // the API answers as a proxy does without its server
+	hangs   atomic.Bool // the API does not answer
+	posts   atomic.Int64
 }
 
 func (s *between) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	path, question := strings.CutPrefix(r.URL.Path, "/api/")
 	if question {
 		s.asked.Add(1)
+	}
+	if r.Method == http.MethodPost {
+		s.posts.Add(1)
+	}
+	if question && s.down.Load() {
+		http.Error(w, "Bad Gateway", http.StatusBadGateway)
+		return
+	}
+	if question && s.hangs.Load() {
+		_, _ = io.Copy(io.Discard, r.Body) // until then, the server would not notice that the browser has left
+		<-r.Context().Done()
+		return
 	}
 	if answer, own := s.answers[path]; own {
 		w.Header().Set("Content-Type", "application/json")
@@ -147,7 +163,7 @@ func TestNamesWithSpecialCharactersInLinks(t *testing.T) {
 	b.until(`[...document.querySelectorAll("td a")].some((a) => a.textContent.startsWith("%"))`)
 	b.do(`[...document.querySelectorAll("td a")].find((a) => a.textContent.startsWith("%")).click()`)
 	b.shows("Newest messages of %")
-	b.until(`!document.getElementById("notice").textContent`)
+	b.until(`!document.getElementById("stale").textContent`)
 }
 
 // Invisible characters in a user's text are written out, and cannot reverse the text around them. A body stays
@@ -337,7 +353,7 @@ func TestOpenTabAndARestart(t *testing.T) {
 	b.shows("the broker does not answer; what you see may be old")
 	b.shows("cards")
 	w.Served = serve(t, w.Dir, strings.TrimPrefix(w.URL, "http://"))
-	b.until(`document.getElementById("notice").textContent === ""`)
+	b.until(`!document.querySelector("main.old") && !document.getElementById("stale").textContent`)
 	b.open("leases?group=cards")
 	b.shows(w.Leased.ID.String())
 	b.press("td", "Release") // by a lease of before the restart

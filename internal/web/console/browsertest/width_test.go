@@ -1,21 +1,42 @@
 package browsertest
 
-import "testing"
+import (
+	"strings"
+	"testing"
 
-// Buttons stay at the right edge of a table that is too wide, where they cover its last columns.
-func TestLeasesFitASmallLaptop(t *testing.T) {
+	"github.com/leasemq/leasemq/client"
+)
+
+func TestButtonsCoverNoColumn(t *testing.T) {
 	w := startWork(t)
 	w.Leased.Progress("page 7 of 12")
 	b := openTab(t, w.URL)
 	awaitNote(w, "page 7 of 12")
 	b.open("leases?group=cards")
 	b.shows("page 7 of 12")
-	for _, width := range []int64{1100, 1280} {
+	for _, width := range []int64{700, 1000, 1100, 1280} {
 		b.resize(width, 700)
-		covered := eval[float64](b, `((td) => td.previousElementSibling.getBoundingClientRect().right - td.getBoundingClientRect().left)(document.querySelector("td.actions"))`)
+		covered := eval[float64](b, `((td) => { const last = td.previousElementSibling.getBoundingClientRect(), buttons = td.getBoundingClientRect();
+			return Math.min(last.right - buttons.left, last.bottom - buttons.top); })(document.querySelector("td.actions"))`)
 		if covered > 1 {
 			t.Errorf("at a width of %d the buttons cover %.0f pixels", width, covered)
 		}
+	}
+}
+
+func TestLongPropertyNameLeavesRoomOnAPhone(t *testing.T) {
+	w := startWork(t)
+	m := &client.Message{Topic: "payments", Properties: []client.Property{{Name: strings.Repeat("long", 20), Value: "v"}}}
+	sent, err := w.Client.Producer(client.ProducerOptions{}).Send(t.Context(), m)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := openTab(t, w.URL)
+	b.resize(375, 700)
+	b.open("message?id=" + sent.ID.String())
+	b.shows("longlong")
+	if left := eval[float64](b, `document.querySelector("dd").getBoundingClientRect().left`); left > 375/2 {
+		t.Errorf("the values begin at pixel %.0f of 375", left)
 	}
 }
 

@@ -3,23 +3,48 @@
 import { el, setClock } from "./show.js";
 import { renew } from "./place.js";
 import { watchLeader } from "./leader.js";
-import { askLogin, showUser } from "./login.js";
+import { askLogin, checkUser } from "./login.js";
 
 const notice = document.getElementById("notice");
 const dialog = document.getElementById("dialog");
 
-export async function ask(path, query = {}) {
-  return answer(await fetch(`api/${path}?${new URLSearchParams(query)}`));
+const patienceMs = 60_000; // longer than the console works on a request
+const slowMs = 2000;
+
+export function ask(path, query = {}) {
+  return request(`api/${path}?${new URLSearchParams(query)}`, {}, "the broker does not answer");
 }
 
-export async function act(path, query) {
-  return answer(await fetch(`api/${path}`, { method: "POST", headers: { "X-Leasemq-Console": "1" }, body: new URLSearchParams(query) }));
+const acting = new Map(); // the actions without an answer yet
+
+// act sends an action, unless the same one is under way. It says waiting while the answer is late.
+export function act(path, query, waiting = "waiting for the broker ...") {
+  const body = new URLSearchParams(query), key = `${path}?${body}`;
+  if (!acting.has(key)) {
+    const slow = setTimeout(() => say(waiting), slowMs);
+    const options = { method: "POST", headers: { "X-Leasemq-Console": "1" }, body };
+    acting.set(key, request(`api/${path}`, options, "The broker did not answer, so the outcome is unknown.").finally(() => {
+      clearTimeout(slow);
+      acting.delete(key);
+      if (notice.textContent === waiting) say("");
+    }));
+  }
+  return acting.get(key);
+}
+
+async function request(url, options, unanswered) {
+  try {
+    return await answer(await fetch(url, { ...options, signal: AbortSignal.timeout(patienceMs) }));
+  } catch (error) {
+    throw error.status ? error : new Error(unanswered);
+  }
 }
 
 // askInParts calls each for the parts of an answer that is a stream, or once for any other answer.
 export async function askInParts(path, query, signal, each) {
   const response = await fetch(`api/${path}?${new URLSearchParams(query)}`, { signal });
   if (!response.headers.get("Content-Type")?.startsWith("application/jsonl")) return each(await answer(response));
+  await checkUser(response);
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   for (let rest = "", chunk; !(chunk = await reader.read()).done;) {
     const lines = (rest + chunk.value).split("\n");
@@ -43,9 +68,9 @@ async function answer(response) {
   const release = response.headers.get("X-Leasemq-Version");
   if (release) document.getElementById("version").textContent = `leasemq ${release}`;
   const result = await response.json();
-  showUser(response.headers.get("X-Leasemq-User"));
+  await checkUser(response);
   if (response.status === 401) askLogin();
-  if (!response.ok) throw new Error(result.error);
+  if (!response.ok) throw Object.assign(new Error(result.error), { status: response.status });
   return result;
 }
 
@@ -70,11 +95,22 @@ export function confirmed(question, button, danger) {
 }
 
 // asked shows a question. The answer is what was written in the field or, without one, true; undefined: leave it.
-export function asked(question, button, { danger, field, value } = {}) {
+// With send, the answer is what send makes of the text. If that fails, the question stays open with the text.
+export function asked(question, button, { danger, field, value, send = (text) => text } = {}) {
   return new Promise((resolve) => {
-    const input = field && el("input", { value, autofocus: true, autocomplete: "off" });
-    const form = el("form", { method: "dialog", onsubmit: () => resolve(input ? input.value : true) },
-      el("p", { id: "question" }, question), input && el("label", {}, field, " ", input),
+    const input = field && el("input", { value, autofocus: true, autocomplete: "off", required: true });
+    const problem = el("p", { class: "bad", role: "alert" });
+    const onsubmit = async (event) => {
+      event.preventDefault();
+      try {
+        resolve(input ? await send(input.value) : true);
+        if (dialog.contains(form)) dialog.close();
+      } catch (error) {
+        problem.textContent = error.message;
+      }
+    };
+    const form = el("form", { onsubmit },
+      el("p", { id: "question" }, question), input && [el("label", {}, field, " ", input), problem],
       el("div", { class: "bar" },
         el("button", { type: "button", autofocus: !input, onclick: () => dialog.close() }, "Back"),
         el("button", { class: danger ? "danger" : "main" }, button)));

@@ -13,7 +13,7 @@ export async function blocked(query) {
     { title: "leased", field: "leased", class: "number", cell: (k) => count(k.leased, address("leases", { group })) },
   ];
   return {
-    title: `Blocked jobs of ${group}`, filter: list, choice: chooser("group", choices, group),
+    title: `Blocked jobs of ${group}`, filter: list, choice: chooser("group", choices, group), chosen: { group },
     top: note("These are the keys with the most jobs that wait for an earlier job, or for the key's limit. A backlog includes the key's next jobs, which are ready if the key has room."),
     content: [table(columns, list.rows, query.q ? "no key matches" : "no job is blocked"), more(list)],
   };

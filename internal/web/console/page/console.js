@@ -18,7 +18,8 @@ import { suspended } from "./steps.js";
 import { tasks } from "./tasks.js";
 import { topics } from "./topics.js";
 import { say } from "./ask.js";
-import { address, place, renew } from "./place.js";
+import { address, pin, place } from "./place.js";
+import { loadRights } from "./rights.js";
 import { el } from "./show.js";
 import "./settings.js";
 
@@ -28,6 +29,7 @@ import "./settings.js";
 //   top      above the filter
 //   filter   { fields, rows } to choose by; without it the page has no filter
 //   choice   fields beside the filter
+//   chosen   the group or topic that it shows, which goes into the address, so that a refresh does not choose another
 //   buttons  that act on all that is shown
 //   content
 //   soon     the page knows more in a moment
@@ -53,33 +55,41 @@ const pages = {
 };
 
 const part = (id) => document.getElementById(id);
-const main = part("main"), notice = part("notice"), dialog = part("dialog"), filter = part("filter");
+const main = part("main"), stale = part("stale"), dialog = part("dialog"), filter = part("filter");
 
 let showing = 0, timer;
 let once = false; // the page that is shown does not refresh by itself
 let shownAt; // when the page last got its data; undefined if it shows none
+let shownAddress;
+let aimed; // the button that the pointer was on when the page last changed, and the time
+
+const slowMs = 3000; // after this time without an answer, the page is marked as old
+const reactionMs = 700; // for this long after a change, a click may be meant for what was there before
 
 // warn says why the page has no current data, and marks what it still shows.
 function warn(reason) {
   const text = shownAt ? `${reason}; what you see may be old (as of ${shownAt.toLocaleTimeString()})` : reason;
-  if (notice.textContent !== text) say(text, true); // a screen reader announces every change
-  notice.dataset.lost = "1";
+  if (stale.textContent !== text) stale.textContent = text; // a screen reader announces every change
   main.classList.toggle("old", !!shownAt);
 }
 
 async function show(fresh) {
   const number = ++showing, began = performance.now();
   clearTimeout(timer);
-  const [name, query] = place();
+  const [name, query] = place(), { hash } = location;
   const page = pages[name] ?? pages[""];
   if (fresh) navigate(page, query);
   let soon = false, took = 0;
   once = false;
+  const slow = setTimeout(() => { if (number === showing) warn("the broker has not answered yet"); }, slowMs);
   try {
+    await loadRights(fresh);
     const made = await page.make(query);
-    if (number !== showing) return; // another one was asked for meanwhile
-    if (notice.dataset.lost) { say(""); delete notice.dataset.lost; }
+    if (number !== showing || hash !== location.hash) return; // another one was asked for meanwhile
+    stale.textContent = "";
+    if (made.chosen) pin({ ...made.chosen, ...place()[1] });
     put(made);
+    shownAddress = location.hash;
     main.classList.remove("old");
     shownAt = new Date();
     soon = made.soon;
@@ -87,11 +97,13 @@ async function show(fresh) {
     took = performance.now() - began;
   } catch (error) {
     if (number !== showing) return;
-    if (fresh) {
-      put({ title: page.name ?? "Not found" });
+    if (!shownAt || shownAddress !== location.hash) { // the rows and buttons of another address or filter must go
+      put({ title: page.name ?? (error.status === 404 ? "Not found" : "Not available"), filter: (query.q || !fresh && !filter.hidden) && { fields: [], rows: [] } });
       shownAt = undefined;
     }
     warn(error instanceof TypeError ? "the broker does not answer" : error.message);
+  } finally {
+    clearTimeout(slow);
   }
   const seconds = Number(part("refresh").value);
   if (!seconds || document.hidden) return;
@@ -109,6 +121,8 @@ function navigate(page, query) {
 // put shows what a page has made. What has the focus keeps it, also when its row has moved.
 function put({ title, actions: beside = [], top = [], filter: by, choice = [], buttons = [], content = [] }) {
   const focused = document.activeElement, key = main.contains(focused) && keyOf(focused);
+  const hovered = main.querySelector("button:hover");
+  if (hovered && !(performance.now() < aimed?.until)) aimed = { key: keyOf(hovered), until: performance.now() + reactionMs };
   const left = main.querySelector(".scroll")?.scrollLeft;
   const tops = [...main.querySelectorAll("pre[data-name]")].map((pre) => [pre.dataset.name, pre.scrollTop]);
   const nodes = (some) => [some].flat(Infinity).filter((node) => node !== undefined && node !== "");
@@ -129,18 +143,34 @@ function put({ title, actions: beside = [], top = [], filter: by, choice = [], b
   }
 }
 
-// keyOf tells a node from the others of the page: by the first cell of its row, and by its text.
+// keyOf tells a node from the others of the page: by the keys of its row and its section, its column, and its purpose.
 function keyOf(node) {
-  return [node.closest("tr")?.cells[0].textContent, node.tagName, node.id, node.textContent].join("\n");
+  const keys = [node.closest("section")?.dataset.key, node.closest("tr")?.dataset.key, node.closest("td")?.cellIndex];
+  return [...keys, node.tagName, node.id, node.getAttribute("href") ?? node.textContent].join("\n");
+}
+
+// guardClick ignores the second click of a double click, which would hit whatever the first has put there. It also ignores a
+// click on a button that has just taken the place of another.
+function guardClick(event) {
+  const button = event.target.closest("main button:not(th *), dialog button");
+  if (!button || event.detail === 0) return; // 0: the keyboard
+  const replaced = main.contains(button) && performance.now() < aimed?.until && keyOf(button) !== aimed.key;
+  if (event.detail === 1 && !replaced) return;
+  event.preventDefault();
+  event.stopPropagation();
+  if (event.detail === 1) say("Nothing was done, because the page has just changed under the pointer.", true);
 }
 
 // refresh leaves the page alone while somebody marks text or answers a question. A hidden one asks for nothing.
 function refresh() {
   if (document.hidden || once) return;
-  if (dialog.open || !getSelection().isCollapsed) timer = setTimeout(refresh, 1000);
+  const selected = !getSelection().isCollapsed;
+  if (selected && !stale.textContent) warn("the page is not refreshed while text is selected");
+  if (dialog.open || selected) timer = setTimeout(refresh, 1000);
   else show(false);
 }
 
+addEventListener("click", guardClick, true);
 addEventListener("renew", () => show(false));
 addEventListener("noleader", (event) => warn(event.detail));
 addEventListener("hashchange", () => { say(""); show(true).then(() => main.focus({ preventScroll: true })); });

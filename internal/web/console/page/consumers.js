@@ -1,6 +1,7 @@
 import { act, ask, confirmed, run } from "./ask.js";
 import { chooser, noGroup } from "./choice.js";
 import { address, where } from "./place.js";
+import { may } from "./rights.js";
 import { button, consumerName, count, el, messages, more, number, span, table } from "./show.js";
 
 // consumers are those of a group that are connected.
@@ -8,7 +9,7 @@ export async function consumers(query) {
   const { group, choices, list } = await ask("sessions", query);
   if (!group) return noGroup("Consumers");
   return {
-    title: `Consumers of ${group}`, filter: list, choice: chooser("group", choices, group),
+    title: `Consumers of ${group}`, filter: list, choice: chooser("group", choices, group), chosen: { group },
     content: [members(group, list.rows, query.q ? "no consumer matches" : "no consumer is connected"), more(list)],
   };
 }
@@ -30,13 +31,13 @@ export function members(group, rows, empty, sorts = true) {
     { title: "oldest lease", field: "oldest", class: "number", cell: (x) => (x.oldest_s ? span(x.oldest_s) : "-") },
     { title: "done", field: "done", class: "number", cell: (x) => number(x.done) },
     { title: "jobs move", cell: handOver },
-    { title: "", class: "actions", cell: (x) => button("Fence", () => fence(group, x), "danger") },
-  ];
+    may("manage group", group) && { title: "", class: "actions", cell: (x) => button("Fence", () => fence(group, x), "danger") },
+  ].filter(Boolean);
   return table(sorts ? columns : columns.map((c) => ({ ...c, field: undefined })), rows, empty);
 }
 
 async function fence(group, x) {
-  if (!await confirmed(`End the session of ${x.consumer}? Other consumers get its ${messages(x.holds)} at once.`, "Fence", true)) return;
+  if (!await confirmed(`End the session of ${x.consumer}? It loses all its leases in ${group}, now ${number(x.holds)}, and those jobs are ready at once.`, "Fence", true)) return;
   run(async () => {
     const r = await act("fence", { group, session: x.session });
     return `${r.consumer} was fenced, and other consumers get its ${messages(r.leases)}`;

@@ -2,6 +2,7 @@ import { act, ask, asked, confirmed, run } from "./ask.js";
 import { chooser } from "./choice.js";
 import { payloadColumn } from "./payload.js";
 import { address } from "./place.js";
+import { may } from "./rights.js";
 import { ago, bytes, button, due, el, messageLink, messages, note, number, table, taskColumn } from "./show.js";
 
 // delayed is the messages of a topic that become visible later.
@@ -22,7 +23,7 @@ export async function delayed(query) {
   ].filter(Boolean);
   const elsewhere = state && state !== "delayed" ? el("p", {}, messageLink(id), ` is not delayed: it ${state === "queued" ? "is in its queue" : "was recalled, replaced or purged"}.`) : "";
   return {
-    title: `Delayed: ${messages(pending)} of ${topic}`, filter: list, choice: chooser("topic", choices, topic),
+    title: `Delayed: ${messages(pending)} of ${topic}`, filter: list, choice: chooser("topic", choices, topic), chosen: { topic },
     content: [
       elsewhere || table(columns, list.rows, query.q ? "no message matches" : "nothing is delayed"),
       whole ? "" : note("The search stopped early because there are so many messages. It continues on the next page."),
@@ -34,18 +35,19 @@ export async function delayed(query) {
 }
 
 // delayedButtons take a message back, or have it become visible at another time.
-export function delayedButtons(topic, { id, name }) {
+export function delayedButtons(topic, { id, name, key }) {
   return [
-    button("Reschedule", async () => {
-      const when = await asked(`When should message ${id} be delivered?`, "Reschedule", { field: "in 2h, or at 2026-12-24 15:00 (UTC):", value: "0s" });
-      if (when !== undefined) {
-        run(async () => { const r = await act("reschedule", { topic, name, when }); return ["the message is due ", due(r.due)]; });
-      }
-    }), " ",
-    button("Recall", async () => {
-      if (await confirmed(`Recall message ${id}? No group will ever get it.`, "Recall", true)) {
+    may("send topic", topic) ? button("Reschedule", async () => {
+      const tomorrow = new Date(Date.now() + 86_400_000).toISOString().slice(0, 10);
+      const moved = await asked(`When should message ${id} be delivered?`, "Reschedule", {
+        field: `now, in 2h, or at ${tomorrow} 15:00 (UTC):`, send: (when) => act("reschedule", { topic, name, when }),
+      });
+      if (moved) run(() => ["the message is due ", due(moved.due)]);
+    }) : "", " ",
+    may("send topic", topic) || may("cancel topic", topic) ? button("Recall", async () => {
+      if (await confirmed(`Recall message ${id} of ${topic}${key ? `, with the key ${key}` : ""}? No group will ever get it.`, "Recall", true)) {
         run(async () => { await act("recall", { topic, name }); return "the message was recalled"; });
       }
-    }, "danger"),
+    }, "danger") : "",
   ];
 }

@@ -4,6 +4,7 @@ import { act, ask, asked, confirmed, run, say } from "./ask.js";
 import { chooser, noGroup } from "./choice.js";
 import { messageColumn } from "./payload.js";
 import { address, change, place } from "./place.js";
+import { may } from "./rights.js";
 import { ago, button, consumerName, count, due, el, messageLink, messages, more, note, number, table, taskColumn } from "./show.js";
 
 // An action has a button, a path, a word for the result, and a sentence that explains it before it is confirmed.
@@ -56,7 +57,7 @@ function kindColumns(of, group, rows, filter) {
     { title: "oldest", field: "oldest", cell: (k) => ago(k.oldest) },
     { title: "newest", field: "newest", cell: (k) => ago(k.newest) },
     of.waits && { title: "next attempt", field: "next", cell: (k) => between(due(k.next), due(k.last)) },
-    { title: "", class: "actions", cell: (k) => buttons(of, group, selection(k)) },
+    { title: "", class: "actions", cell: (k) => buttons(of, group, selection(k), k) },
   ].filter(Boolean);
 }
 
@@ -72,8 +73,8 @@ async function kinds(of, query) {
         el("a", { href: address(of.page, { group, each: 1, q: query.q, by: query.by }) }, "Show them one by one")),
       paused ? el("p", { class: "warn" }, `${group} is paused. Retried jobs start when it is resumed.`) : "",
     ],
-    filter: list, choice: chooser("group", choices, group),
-    buttons: query.q && list.rows.length ? buttons(of, group, filterOf(list, query.q), " all") : [],
+    filter: list, choice: chooser("group", choices, group), chosen: { group },
+    buttons: query.q && list.rows.length ? buttons(of, group, filterOf(list, query.q), {}, " all") : [],
     content: [table(columns, list.rows, query.q ? "no message matches" : `there are no ${of.noun}`), more(list), searchLink(of, list, query)],
   };
 }
@@ -101,25 +102,27 @@ async function each(of, query) {
     of.waits && { title: "attempts", field: "attempts", class: "number", cell: (x) => number(x.attempts) },
     { title: of.ended, field: "died", cell: (x) => ago(x.died) },
     of.waits && { title: "next attempt", field: "next", cell: (x) => due(x.next) },
-    { title: "", class: "actions", cell: (x) => buttons(of, group, { id: x.id, by: filterOf(list, query.q).by }) },
+    { title: "", class: "actions", cell: (x) => buttons(of, group, { id: x.id, by: filterOf(list, query.q).by }, x) },
   ].filter(Boolean);
   const [first] = list.rows;
   const all = of.actions.map((action) => label(action, " all")).join(" and ");
   return {
     title: query.each ? `${of.title} of ${group}` : first ? first.error || first.end : `No ${of.noun} with this error are left`,
     top: el("p", {}, el("a", { href: address(of.page, { group, q: query.q, by: query.by }) }, `← all errors of ${group}`)),
-    filter: list, buttons: first ? buttons(of, group, { kind: query.kind, tag: query.tag, untagged: query.untagged, ...filterOf(list, query.q), all: 1 }, " all") : [],
+    filter: list, chosen: { group },
+    buttons: first ? buttons(of, group, { kind: query.kind, tag: query.tag, untagged: query.untagged, ...filterOf(list, query.q), all: 1 }, query.kind ? first : {}, " all") : [],
     content: [table(columns, list.rows, "nothing"), others ? note(`There are more. ${all} include them.`) : "", searchLink(of, list, query)],
   };
 }
 
 const label = (action, all = "") => action.verb + all + (action.when ?? "");
 
-// buttons act on all jobs that match, however many there are.
-function buttons(of, group, which, all) {
+// buttons act on all jobs that match, however many there are. The error of row goes into the question.
+function buttons(of, group, which, row = {}, all = "") {
+  if (!may("manage group", group)) return [];
   const given = Object.fromEntries(Object.entries({ group, ...which }).filter(([, value]) => value));
   return of.actions.flatMap((action) => [
-    button(label(action, all), () => confirm(action, of.matching, given), action.danger && "danger"), " ",
+    button(label(action, all), () => confirm(action, of.matching, given, row.error || row.end), action.danger && "danger"), " ",
   ]);
 }
 
@@ -139,36 +142,43 @@ export function cancelManyButton(group) {
 }
 
 // confirm counts the jobs, asks, and applies an action. A harmless action on one job needs no question.
-async function confirm(action, matching, given) {
+async function confirm(action, matching, given, errorText) {
   try {
+    let query = given;
     if (!given.id || action.danger) {
-      const { matched, more: others } = given.id ? {} : await ask(matching, given);
-      if (matched === "0" && !others) return say(`no message of ${given.group} matches`);
-      const many = given.id ? "this message" : (others ? "more than " : "") + messages(matched);
-      const them = given.id || (matched === "1" && !others) ? "it" : "them";
-      const question = `${action.verb} ${many}${action.when ?? ""}? ${action.effect(given.group, them)}`;
+      const { matched = "1", more: others, ticket } = given.id ? {} : await ask(matching, given);
+      if (matched === "0") return say(others ? "No match was found in time: narrow the filter." : `no message of ${given.group} matches`);
+      if (ticket) query = { ...given, ticket }; // limits the action to the jobs that were counted
+      const many = given.id ? "this message" : messages(matched), them = matched === "1" ? "it" : "them";
+      const question = [`${action.verb} ${many}${action.when ?? ""}? ${action.effect(given.group, them)}`,
+        others ? " There was no time to count all matches, so repeat this for the rest." : "", selectionOf(given, errorText)];
       const answer = label(action, action.verb === "Cancel" ? ` ${them}` : ""); // a bare Cancel would read as Back
       if (!(await confirmed(question, answer, action.danger))) return;
     }
     if (place()[1].q && given.by) change({ by: given.by }); // the emptied list must not fill with other jobs
-    run(() => apply(action, given));
+    run(() => apply(action, query));
   } catch (error) {
     say(error.message, true);
   }
+}
+
+// selectionOf names the jobs of a question.
+function selectionOf({ group, id, tag, order_key: orderKey, q }, error) {
+  return Object.entries({ group, message: id, "task or tag": tag, "order key": orderKey, error, filter: q })
+    .filter(([, value]) => value).map(([name, value]) => el("span", { class: "line" }, `${name}: `, el("b", {}, value)));
 }
 
 // apply repeats the request of an action until all jobs are done, because the broker works for some seconds at a time.
 async function apply({ path, done, danger }, given) {
   const parents = new Map(); // the groups of dead parents, by their ids
   for (let sum = 0n, query = given; ;) {
-    const result = await act(path, query);
+    const result = await act(path, query, sum ? `${done} ${number(sum)} so far ...` : undefined);
     sum += BigInt(result.done);
     for (const { id, group } of result.dead_parents ?? []) parents.set(id, group);
     if (result.done === "0" || BigInt(result.done) + BigInt(result.gone) >= BigInt(result.matched)) {
       return [`${done} ${messages(sum)} of ${given.group}`, ...pointTo(parents)];
     }
     if (!danger) query = { began: result.began, ...query }; // a job that fails again has had its retry
-    say(`${done} ${number(sum)} so far ...`);
   }
 }
 

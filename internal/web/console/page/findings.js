@@ -51,7 +51,7 @@ const kinds = {
   },
   paused: {
     level: "warn", label: "Paused", filter: "paused:yes",
-    page: (g) => address("ready", { group: g.group }), text: (g) => `${plural(g.ready, "job")} ready`,
+    page: (g) => address("group", { group: g.group }), text: (g) => `${plural(g.ready, "job")} ready`,
   },
   suspects: {
     level: "warn", label: "Suspects", filter: "suspects:>0", page: (g) => address("leases", { group: g.group }),

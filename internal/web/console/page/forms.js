@@ -2,12 +2,14 @@
 
 import { act, ask, say } from "./ask.js";
 import { address, renew } from "./place.js";
+import { may } from "./rights.js";
 import { button, el, messageLink } from "./show.js";
 
 const dialog = document.getElementById("dialog");
 let lastMessage = { body: '{"hello": "world"}' }; // a test message is often sent again with a small change
 
 export function sendButton(topic) {
+  if (!may("send topic", topic)) return "";
   return formButton("Send message", ({ topics }) => ({
     path: "send", submit: "Send", values: { ...lastMessage, ...(topic && { topic }) },
     fields: [
@@ -32,6 +34,7 @@ export function sendButton(topic) {
 }
 
 export function createTopicButton() {
+  if (!may("manage topic")) return "";
   return formButton("Create topic", ({ topic }) => ({
     path: "create-topic", submit: "Create",
     fields: [{ name: "name", label: "name", required: true }, ...topic],
@@ -42,6 +45,7 @@ export function createTopicButton() {
 const commonRules = ["from", "invisible", "max-failures", "max-rate", "rate-per", "ordered", "fair"];
 
 export function createGroupButton(topic) {
+  if (!may("manage group")) return "";
   return formButton("Create group", ({ topics, group }) => ({
     path: "create-group", submit: "Create", values: { topic },
     fields: [
@@ -83,7 +87,7 @@ export function showForm(title, { path, submit, fields, more = [], values = {}, 
       dialog.close();
       renew();
     } catch (error) {
-      problem.textContent = error instanceof TypeError ? "The broker did not answer, so the outcome is unknown." : error.message;
+      problem.textContent = error.message;
     }
     main.disabled = false;
   });

@@ -12,6 +12,7 @@ import { address } from "./place.js";
 import { queues } from "./queues.js";
 import { rates } from "./rates.js";
 import { resetButton } from "./reset.js";
+import { may } from "./rights.js";
 import { button, count, el, figure, note, number, span, table } from "./show.js";
 
 const fewTopics = 10; // a list of this length needs no filter
@@ -42,7 +43,8 @@ export async function group(query) {
   ];
   return {
     title: `Group ${name}`, top: topOf(g, query), filter: (query.q || g.list.found > fewTopics) && g.list,
-    actions: [el("a", { href: address("tasks", { group: name }) }, "Tasks"), sendButton(g.list.rows[0]?.topic), pauseButton(name, g.paused), resetButton(name), cancelManyButton(name)],
+    actions: [el("a", { href: address("tasks", { group: name }) }, "Tasks"), sendButton(g.list.rows[0]?.topic),
+      may("manage group", name) ? [pauseButton(name, g.paused), resetButton(name), cancelManyButton(name)] : ""],
     content: [
       table(columns, g.list.rows, query.q ? "no topic matches" : "The group has not read any topic yet."),
       largestBacklogs(name, g.keys),

@@ -1,6 +1,7 @@
 import { act, ask, confirmed, run } from "./ask.js";
 import { chooser, noGroup } from "./choice.js";
 import { messageColumn } from "./payload.js";
+import { may } from "./rights.js";
 import { button, consumerName, el, messages, note, number, span, table, taskColumn } from "./show.js";
 
 // leases is who holds which message of a group.
@@ -8,7 +9,7 @@ export async function leases(query) {
   const { group, choices, total, whole, list } = await ask("leases", query);
   if (!group) return noGroup("Leases");
   return {
-    title: `Leases: ${group} holds ${messages(total)}`, filter: list, choice: chooser("group", choices, group),
+    title: `Leases: ${group} holds ${messages(total)}`, filter: list, choice: chooser("group", choices, group), chosen: { group },
     content: [
       leaseTable(group, list.rows, query.q ? "no lease matches" : "no message is leased"),
       list.found > list.rows.length ? note(`These are the ${number(list.rows.length)} oldest of ${number(list.found)} leases.`) : "",
@@ -29,7 +30,7 @@ export function leaseTable(group, rows, empty, isWholePage = true) {
     { title: "attempt", field: "attempt", class: "number", cell: (x) => number(x.attempt) },
     { title: "progress", field: "progress", class: "text", cell: (x) => (x.progress ? [x.progress, el("div", { class: "dim" }, `${span(x.noted_s)} ago`)] : "") },
     { title: "last error", field: "error", class: "text", cell: (x) => x.error },
-    { title: "", class: "actions", cell: (x) => [button("+ 10 min", () => run(() => extend(group, x))), " ", button("Release", () => release(group, x))] },
+    may("manage group", group) && { title: "", class: "actions", cell: (x) => [button("+ 10 min", () => run(() => extend(group, x))), " ", button("Release", () => release(group, x))] },
   ].filter(Boolean);
   return table(withoutEmpty(columns, rows).map((c) => (isWholePage ? c : { ...c, field: undefined })), rows, empty);
 }
@@ -45,10 +46,11 @@ async function extend(group, x) {
 }
 
 async function release(group, x) {
-  const question = `Release the lease of ${x.consumer}? Another consumer gets the message at once, and a late ack is refused.`;
+  const question = `Release the lease of ${x.consumer} on message ${x.id}? The message is ready at once, and a late ack is refused. ` +
+    "The same consumer may get it again, so fence that consumer if it is stuck.";
   if (!await confirmed(question, "Release", true)) return;
   run(async () => {
     await act("release", { group, id: x.id, token: x.token });
-    return `${x.consumer} has lost the lease, and another consumer gets the message`;
+    return `${x.consumer} has lost the lease, and the message is ready again`;
   });
 }

@@ -1,16 +1,30 @@
 // Where the broker has users, whoever uses the page logs in. The browser keeps a cookie that the page can't read.
 
+import { say } from "./ask.js";
 import { renew } from "./place.js";
 import { el } from "./show.js";
 
 const dialog = document.getElementById("dialog"), out = document.getElementById("logout");
+const otherTabs = new BroadcastChannel("logout");
+let shownUser; // for whom the page has got data; "" if the broker has no users
 
 function post(path, query) {
-  return fetch(`api/${path}`, { method: "POST", headers: { "X-Leasemq-Console": "1" }, body: new URLSearchParams(query) });
+  return fetch(`api/${path}?${new URLSearchParams({ at: location.host + location.pathname })}`,
+    { method: "POST", headers: { "X-Leasemq-Console": "1" }, body: new URLSearchParams(query), signal: AbortSignal.timeout(path === "logout" ? 5000 : 60_000) });
 }
 
-// showUser says who is logged in; null: nobody.
-export function showUser(name) {
+// forget loads the page again, so that nothing stays of what it has shown or cached. The promise never settles.
+function forget() {
+  document.body.hidden = true; // loading may take long
+  location.reload();
+  return new Promise(() => {});
+}
+
+// checkUser shows for whom a response is. If the login has ended, or is now that of another user, the page forgets all.
+export async function checkUser(response) {
+  const name = response.status === 401 ? undefined : response.headers.get("X-Leasemq-User") ?? (response.ok ? "" : shownUser);
+  if (shownUser !== undefined && name !== shownUser) await forget();
+  shownUser = name;
   out.hidden = !name;
   out.title = out.textContent = `log out ${name ?? ""}`;
 }
@@ -49,6 +63,9 @@ export function askLogin() {
 }
 
 out.addEventListener("click", async () => {
-  await post("logout");
-  location.reload(); // nothing of what was shown stays
+  const response = await post("logout").catch(() => {});
+  if (!response?.ok) return say("You are still logged in, because the broker did not answer. Try again.", true);
+  otherTabs.postMessage("");
+  forget();
 });
+otherTabs.addEventListener("message", forget);

@@ -5,6 +5,7 @@ import { delayedButtons } from "./delayed.js";
 import { deadButtons, retryNowButton } from "./failed.js";
 import { address } from "./place.js";
 import { signalButton, wakeButton } from "./resume.js";
+import { may } from "./rights.js";
 import { ago, button, consumerName, due, el, messageLink, note, number, plural, span, table, taskLink } from "./show.js";
 import { stepsOf } from "./steps.js";
 
@@ -38,11 +39,12 @@ const endings = {
 
 function ofGroup(m, g, query) {
   const cancel = async () => {
-    if (!await confirmed(`Cancel the message for ${g.group}? The group will not receive it again.`, "Cancel it", true)) return;
+    if (!await confirmed(`Cancel message ${m.id} for ${g.group}? The group will not receive it again.`, "Cancel it", true)) return;
     run(async () => ((await act("cancel", { id: m.id, group: g.group })).cancelled ? "cancelled" : "the job had already ended"));
   };
-  const buttons = g.state === "dead" ? deadButtons(g.group, { id: m.id }) : ["waiting", "running", "suspended"].includes(g.state) ? button("Cancel", cancel, "danger") : [];
-  return [
+  const cancels = ["waiting", "running", "suspended"].includes(g.state) && (may("cancel group", g.group) || may("cancel topic", m.topic));
+  const buttons = g.state === "dead" ? deadButtons(g.group, { id: m.id }) : cancels ? button("Cancel", cancel, "danger") : [];
+  return el("section", { "data-key": g.group }, [
     el("h2", {}, el("a", { href: address("group", { group: g.group }) }, g.group), `: ${g.state_name}`, g.consumer ? [" to ", consumerName(g.consumer), ` for ${span(g.since_s)}`] : ""),
     el("div", { class: "bar" }, g.state_name === "retrying" ? retryNowButton(g.group, m.id) : "", wakeButton(m, g), signalButton(m, g), buttons),
     endings[g.ending] ? el("p", { class: "dim" }, endings[g.ending]) : "",
@@ -55,7 +57,7 @@ function ofGroup(m, g, query) {
       { title: "how", cell: (a) => a.end }, { title: "error", class: "text", cell: (a) => a.error },
       { title: "consumer", cell: (a) => consumerName(a.consumer) }, { title: "ran", class: "number", cell: (a) => span(a.ran_s) },
     ], g.attempts)] : "",
-  ];
+  ]);
 }
 
 function lastRunOf(g) {

@@ -14,9 +14,14 @@ export function place() {
 
 // change changes the query of the address, and shows the page anew.
 export function change(query) {
+  pin(query);
+  renew();
+}
+
+// pin changes the query of the address.
+export function pin(query) {
   const [page, now] = place();
   history.replaceState(null, "", address(page, { ...now, ...query }));
-  renew();
 }
 
 // renew has the page shown anew.

@@ -13,7 +13,7 @@ export async function ready(query) {
     top: note(r.keys ? "A fair group sorts its jobs by order key. The list has the first 10 unsorted messages of each queue."
       : "The first 10 messages that consumers get next from each queue. Viewing does not consume them.",
       r.later === "0" ? "" : ` The list leaves out ${messages(r.later)} that will be retried.`, leftOut(r.unreadable)),
-    filter: r.list, choice: [chooser("group", r.choices, r.group), chooserOfTopic(r)],
+    filter: r.list, choice: [chooser("group", r.choices, r.group), chooserOfTopic(r)], chosen: { group: r.group, topic: r.topic },
     content: [
       storedMessages(r.list.rows, query.q ? noListedMatch : r.keys ? "all messages are sorted" : "no new message is ready"),
       largestBacklogs(r.group, r.keys),

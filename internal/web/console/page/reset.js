@@ -4,13 +4,11 @@ import { button, number } from "./show.js";
 // resetButton has a group go on elsewhere, once it was shown what that does.
 export function resetButton(group) {
   return button("Reset position", async () => {
-    const to = await asked(`Where should ${group} continue?`, "Preview", { field: "earliest, latest, or 2026-12-24 15:00 (UTC):", value: "latest" });
-    if (to === undefined) return;
-    run(async () => {
-      const would = await act("reset", { group, to, dry: 1 });
-      if (!(await confirmed(`${group} to ${told(would)}`, "Reset it", true))) return "";
-      return `${group} was reset to ${told(await act("reset", { group, to }))}`;
+    const would = await asked(`Where should ${group} continue?`, "Preview", {
+      field: "earliest, latest, or 2026-12-24 15:00 (UTC):", value: "latest", send: (to) => act("reset", { group, to, dry: 1 }),
     });
+    if (!would || !await confirmed(`${group} to ${told(would)}`, "Reset it", true)) return;
+    run(async () => `${group} was reset to ${told(await act("reset", { group, ticket: would.ticket }))}`);
   });
 }
 

@@ -2,11 +2,12 @@
 
 import { act, ask, confirmed, run } from "./ask.js";
 import { showForm } from "./forms.js";
+import { may } from "./rights.js";
 import { button, el, number, plural } from "./show.js";
 
 // signalButton sends a signal to a job that has steps and has not finished.
 export function signalButton(m, g) {
-  if (!g.steps || (g.ending && g.state !== "dead")) return "";
+  if (!g.steps || (g.ending && g.state !== "dead") || !may("signal topic", m.topic)) return "";
   return button("Send signal", () => showForm("Send signal", {
     path: "signal", submit: "Send", fixed: { id: m.id, group: g.group },
     values: { name: g.steps.signal, key: g.steps.needs_key ? `console-${Date.now().toString(36)}` : "" },
@@ -24,15 +25,15 @@ export function signalButton(m, g) {
 
 // wakeButton ends the sleep of a job.
 export function wakeButton(m, g) {
-  return g.steps?.sleeps ? button("Wake", () => run(async () => {
-    if (!await confirmed("End the job's sleep? It continues with its next step at once.", "Wake it")) return "";
+  return g.steps?.sleeps && may("manage group", g.group) ? button("Wake", () => run(async () => {
+    if (!await confirmed(`End the sleep of job ${m.id} in ${g.group}? It continues with its next step at once.`, "Wake it")) return "";
     return (await act("wake", { id: m.id, group: g.group })).woken ? "Woke the job." : "The job was no longer sleeping.";
   }), "main") : "";
 }
 
 // retryFromButton retries a dead job from the step s, after it has shown what the job forgets.
 export function retryFromButton(m, g, s) {
-  if (!s.step || ["signal", "child", "rewind"].includes(s.kind)) return "";
+  if (!s.step || ["signal", "child", "rewind"].includes(s.kind) || !may("manage group", g.group)) return "";
   const which = { id: m.id, group: g.group, step: s.step };
   const line = (...text) => el("span", { class: "line" }, text);
   return button("Retry from here", () => run(async () => {

@@ -1,6 +1,7 @@
 import { act, ask, confirmed, run } from "./ask.js";
 import { formButton } from "./forms.js";
 import { address } from "./place.js";
+import { may } from "./rights.js";
 import { ago, button, due, el, more, note, number, table, taskName } from "./show.js";
 
 // schedules lists the schedules with their next ticks.
@@ -20,7 +21,7 @@ export async function schedules(query) {
     { title: "", class: "actions", cell: buttons },
   ];
   return {
-    title: "Schedules", filter: list, buttons: formButton("Create schedule", form),
+    title: "Schedules", filter: list, buttons: may("manage topic") ? formButton("Create schedule", form) : "",
     content: [
       table(columns, list.rows, query.q ? "no schedule matches" : "there are no schedules"), more(list),
       note("A tick is skipped while the previous job is open, and missed if a later tick was already due. ",
@@ -30,6 +31,7 @@ export async function schedules(query) {
 }
 
 function buttons(x) {
+  if (!may("manage topic", x.topic)) return "";
   return [
     button("Run now", () => runNow(x)), " ",
     x.paused ? button("Resume", () => resume(x)) : button("Pause", () => pause(x)), " ",

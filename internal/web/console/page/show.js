@@ -148,6 +148,9 @@ export function note(...text) {
   return el("p", { class: "dim" }, text);
 }
 
+// identity lists the fields that tell a row from the others of its table, and that a refresh does not change.
+const identity = ["id", "token", "session", "name", "group", "topic", "queue", "kind", "tag", "any_tag", "step", "key"];
+
 // table shows rows. A column has a title, a cell (row to node or text), and may have a class, a head to show
 // instead of the title, and the field by which the broker sorts.
 // classOf gives the class of a row, and notesOf what to show below it.
@@ -163,7 +166,7 @@ export function table(columns, rows, empty = "nothing", classOf, notesOf) {
   const body = rows.map((row) => {
     const kind = classOf?.(row), notes = notesOf?.(row);
     return [
-      el("tr", { role: "row", class: kind },
+      el("tr", { role: "row", class: kind, "data-key": JSON.stringify(row, identity) },
         columns.map((c) => el("td", { role: "cell", class: c.class, "data-title": c.title }, c.cell(row)))),
       notes ? el("tr", { role: "row", class: `notes ${kind || ""}` }, el("td", { role: "cell", colspan: columns.length }, el("div", {}, notes))) : null,
     ];

@@ -23,7 +23,7 @@ export async function suspended(query) {
     { title: "time left", field: "left", class: "number", cell: (j) => length(j.left_s) },
   ].filter(Boolean);
   return {
-    title: `Suspended jobs of ${group}${query.topic ? ` in ${query.topic}` : ""}`, filter: list, choice: chooser("group", choices, group),
+    title: `Suspended jobs of ${group}${query.topic ? ` in ${query.topic}` : ""}`, filter: list, choice: chooser("group", choices, group), chosen: { group },
     top: note("These jobs sleep, or wait for a signal or for their children. They need no worker meanwhile."),
     content: [table(columns, list.rows, query.q ? "no job matches" : "no job is suspended"), more(list),
       partial ? note(`Only the first ${number(read)} jobs were read. `, el("code", {}, `leasemq group suspended ${group}`), " can search all.") : ""],

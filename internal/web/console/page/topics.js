@@ -3,7 +3,7 @@ import { createGroupButton, createTopicButton, sendButton } from "./forms.js";
 import { payloadColumn } from "./payload.js";
 import { address } from "./place.js";
 import { gapsOf } from "./search.js";
-import { ago, count, el, messageLink, messages, more, note, number, table, taskColumn } from "./show.js";
+import { ago, count, el, messageLink, messages, more, note, number, plural, table, taskColumn } from "./show.js";
 
 export async function topics(query) {
   if (query.topic) return stored(query);
@@ -32,7 +32,7 @@ export async function topics(query) {
 }
 
 async function stored(query) {
-  const { list, queues, looked, searched, unreadable } = await ask("stored", query);
+  const { list, queues, looked, searched, unreadable, delayed } = await ask("stored", query);
   const listed = searched ? "The whole topic is searched for the key"
     : `Up to 10 of each ${looked < queues ? `of the first ${looked} queues` : "queue"}`;
   const noMatch = searched?.gaps.length === 0 ? "no message matches" : noListedMatch;
@@ -41,8 +41,9 @@ async function stored(query) {
     actions: query.topic.startsWith("%") ? [] : [sendButton(query.topic), createGroupButton(query.topic)],
     top: [el("p", {}, el("a", { href: address("topics") }, "← all topics")),
       note(`${listed}, including done messages. Viewing does not consume them.`, leftOut(unreadable)),
+      +delayed > 0 ? el("p", {}, el("a", { href: address("delayed", { topic: query.topic }) }, plural(delayed, "delayed message")), " will be listed here when due.") : "",
       searched ? gapsOf(searched, query) : ""],
-    filter: list, content: [storedMessages(list.rows, query.q ? noMatch : "the topic has no messages"), more(list)],
+    filter: list, content: [storedMessages(list.rows, query.q ? noMatch : +delayed > 0 ? "no message is due yet" : "the topic has no messages"), more(list)],
   };
 }
 

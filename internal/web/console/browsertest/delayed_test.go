@@ -1,0 +1,48 @@
+package browsertest
+
+import (
+	"net/url"
+	"regexp"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+)
+
+func TestFilterOfDelayedMessagesAppliesAllTerms(t *testing.T) {
+	w := startWork(t)
+	for i, key := range []string{"order-7", "order-70", "refund-7"} {
+		send(w, client.Message{Topic: "mails", Key: key, Delay: time.Duration(i+1) * time.Hour})
+	}
+	b := openTab(t, w.URL)
+	for filter, want := range map[string][]string{
+		"key:order-7": {"order-7"}, "order 7": {"order-7", "order-70"}, "due:>150m due:>90m": {"refund-7"},
+	} {
+		b.open("delayed?topic=mails&q=" + url.QueryEscape(filter))
+		b.refresh()
+		if got := eval[[]string](b, `[...document.querySelectorAll("[data-title=key]")].map((td) => td.textContent)`); !slices.Equal(got, want) {
+			t.Errorf("%s lists %q, want %q", filter, got, want)
+		}
+	}
+	b.open("topics?topic=mails")
+	b.shows("3 delayed messages")
+}
+
+func TestRescheduleRefusesThePastAndAcceptsItsExample(t *testing.T) {
+	b := openTab(t, startWork(t).URL)
+	b.open("delayed")
+	b.press("td", "Reschedule")
+	const field = `document.querySelector("dialog[open] input")`
+	b.until(field)
+	example := regexp.MustCompile(`at [-\d]+ [:\d]+`).FindString(eval[string](b, "dialog.innerText"))
+	b.do(field + `.value = "2017-12-24 15:00"`)
+	b.keys("\r")
+	b.until(`/in the past|is due/.test(document.body.innerText)`)
+	if !eval[bool](b, field+`?.value === "2017-12-24 15:00"`) {
+		t.Fatalf("the question is gone: %s", eval[string](b, "notice.innerText"))
+	}
+	b.do(field + `.value = "` + example + `"`)
+	b.keys("\r")
+	b.shows("the message is due in")
+}

@@ -1,0 +1,35 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"net/url"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/state/access"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// rights returns the patterns of the names for which the user may act, under keys such as "manage group". The page leaves
+// out the buttons that the broker would refuse.
+func rights(ctx context.Context, broker *client.Client, _ url.Values) (any, error) {
+	held, err := plumbing.OwnRights(ctx, broker)
+	if errors.Is(err, client.ErrUnsupported) { // the leader is a node of 0.10
+		held, err = []protocol.UserRight{{Actions: protocol.MayManage, Pattern: "*"}}, nil
+	}
+	actions := map[string]uint8{"send": protocol.MaySend, "cancel": protocol.MayCancel, "signal": protocol.MaySignal, "manage": protocol.MayManage}
+	kinds := map[string]protocol.NamesOf{"topic": protocol.NamesOfTopics, "group": protocol.NamesOfGroups}
+	patterns := map[string][]string{}
+	for _, right := range held {
+		user := access.User{Rights: []protocol.UserRight{right}}
+		for verb, action := range actions {
+			for noun, kind := range kinds {
+				if key := verb + " " + noun; user.MaySome(action, kind) {
+					patterns[key] = append(patterns[key], right.Pattern)
+				}
+			}
+		}
+	}
+	return patterns, err
+}
