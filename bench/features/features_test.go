@@ -1,0 +1,53 @@
+package main
+
+import (
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/internal/testing/testsize"
+)
+
+func TestTinyRowsRunBesideTheirPlainPaths(t *testing.T) {
+	if runtime.GOOS != "linux" || testing.Short() {
+		t.Skip("the test needs Linux, and builds leasemq")
+	}
+	testsize.NeedPrograms(t, "go", "python3")
+	var out, progress strings.Builder
+	c := newCommand()
+	c.SetOut(&out)
+	c.SetErr(&progress)
+	c.SetArgs([]string{"--previous=", "--control", "--scale=0.002", "--rows=^(retries/work|redrive-dead/command|send/gateway)/x1$"})
+	if err := c.ExecuteContext(t.Context()); err != nil {
+		t.Fatalf("%v\n%s", err, &progress)
+	}
+	for _, row := range []string{"plain/go/x1 | 200", "plain/work/x1 | 10", "retries/work/x1 | 4", "redrive-dead/command/x1 | 60", "send/gateway/x1 | 2"} {
+		if !strings.Contains(out.String(), "| "+row+" |") || strings.Contains(out.String(), "?") {
+			t.Fatalf("the table lacks results for %q:\n%s", row, &out)
+		}
+	}
+}
+
+func TestRatiosAreMediansOfRoundsAndKeepTheirBounds(t *testing.T) {
+	took := func(seconds time.Duration) result {
+		return result{Took: seconds * time.Second, CPU: seconds * time.Second, jobs: 100}
+	}
+	cut, failed := took(10), result{jobs: 100}
+	cut.IsCut = true
+	for _, x := range []struct {
+		name string
+		a, b []result
+		want string
+	}{
+		{"the machine changes its speed", []result{took(1), took(8), took(3)}, []result{took(2), took(16), took(30)}, "2.00, 0.50"},
+		{"the other side is cut", []result{took(1)}, []result{cut}, ">10.0, <0.10"},
+		{"this side is cut", []result{cut}, []result{took(1)}, "<0.10, >10.0"},
+		{"both are cut", []result{cut}, []result{cut}, "?, ?"},
+		{"one round fails", []result{took(1), took(1), failed}, []result{took(1), took(1), took(1)}, "?, ?"},
+	} {
+		if got := formatRatios(x.a, x.b); got != x.want {
+			t.Errorf("%s: got %q, want %q", x.name, got, x.want)
+		}
+	}
+}
