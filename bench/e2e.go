@@ -13,9 +13,9 @@ func (*e2eWorkload) About() About {
 	return About{
 		Name: "e2e", Short: "Measure the latency from send to handler at a fixed rate",
 		Long: `Sends at a fixed rate, even if the answers are slow, while consumers (client.Consumer) handle the
-messages. Latency is the time from a message's scheduled send until its handler starts, so it
-includes stalls of the broker and of the sender. Every message is numbered and verified, and the
-report counts those that were lost, damaged, handled twice or acked twice.`,
+messages. Latency is the time from a message's send until its handler starts. A send that a stall
+has held up counts from its scheduled time. Every message is numbered and verified, and the report
+counts those that were lost, damaged, handled twice or acked twice.`,
 	}
 }
 

@@ -78,20 +78,18 @@ type heartbeatPipeline struct {
 	began sync.Map      // by request ID, the time from which a latency counts
 }
 
-// send sends heartbeats until ctx ends. A latency counts from the actual send, so that late timers of the generator are
-// excluded. If the previous send was blocked, it counts from the scheduled time, so that stalls are included.
+// send sends heartbeats until ctx ends.
 func (p *heartbeatPipeline) send(ctx context.Context, session uint64) error {
 	defer close(p.sent)
 	request := protocol.HeartbeatRequest{Session: session}
 	encode := func(_ int, dst []byte) []byte { return request.Append(dst) }
 	pace := newPacer(time.Now(), time.Time{}, heartbeatRate, 0)
-	for ctx.Err() == nil {
-		began, _ := pace.next(time.Now(), 1)
-		if wait := time.Until(began); wait > 0 {
-			if rig.Sleep(ctx, wait) != nil {
-				break
-			}
-			began = time.Now()
+	var timer rig.SendTimer
+	for {
+		due, _ := pace.next(time.Now(), 1)
+		began, err := timer.Wait(ctx, due)
+		if err != nil {
+			return nil
 		}
 		p.began.Store(p.id+1, began)
 		if err := p.sendAll(protocol.OpHeartbeat, 1, encode); err != nil {
@@ -102,7 +100,6 @@ func (p *heartbeatPipeline) send(ctx context.Context, session uint64) error {
 		case <-ctx.Done():
 		}
 	}
-	return nil
 }
 
 func (p *heartbeatPipeline) receive(lane *Lane, record *Recorder) error {

@@ -93,12 +93,14 @@ func (w *keptWorkload) Run(ctx context.Context, run *Run) error {
 
 func (w *keptWorkload) send(ctx context.Context, run *Run, p *client.Producer, lane *Lane) error {
 	record, pace, body := lane.Recorder(), run.pacer(), run.body(run.Size, 1)
+	var timer rig.SendTimer
 	for sent := 0; ; {
 		due, n := pace.next(time.Now(), run.Batch)
 		if n == 0 {
 			return nil
 		}
-		if err := rig.Sleep(ctx, time.Until(due)); err != nil {
+		start, err := timer.Wait(ctx, due)
+		if err != nil {
 			return err
 		}
 		messages := make([]*client.Message, n)
@@ -112,7 +114,7 @@ func (w *keptWorkload) send(ctx context.Context, run *Run, p *client.Producer, l
 			return fmt.Errorf("bench: send: %w", err)
 		}
 		now := time.Now()
-		record.Record(due, now.Sub(due), n)
+		record.Record(due, now.Sub(start), n)
 		lane.End(now)
 	}
 }

@@ -11,12 +11,12 @@ import (
 
 // laneMeanings says what the latency of each lane measures.
 var laneMeanings = map[string]string{
-	"send":            "from a send, or its scheduled time, until the broker's answer",
+	"send":            "from a send until the broker's answer",
 	"heartbeat":       "the round trip of a heartbeat on an otherwise idle connection",
 	"pop_ack":         "from the start of a pop until its messages are acked",
 	"pop":             "from a pop until its answer",
 	"ack":             "from an ack until its answer",
-	"send_to_handler": "from a scheduled send until a handler starts",
+	"send_to_handler": "from a send until a handler starts",
 	"receive_to_ack":  "from the start of a handler until its ack is confirmed",
 	"handler_to_ack":  "from the start of a handler until its ack is confirmed",
 	"alone":           "sends before the backlog is read",

@@ -32,7 +32,8 @@ type handling struct {
 	patience time.Duration
 }
 
-// A body begins with its due time, in ns since the start, and its number. It ends with a CRC-32C of all earlier bytes.
+// A body begins with the start of its latency, in ns since the run began, and its number. It ends with a CRC-32C of all
+// earlier bytes.
 const (
 	loadHead = 16
 	loadTail = 4
@@ -121,7 +122,7 @@ func (l *load) run(ctx context.Context, producers, consumers []*client.Client) e
 	sending.Wait()
 	l.sending.End(time.Now())
 	if working.Err() == nil {
-		allDue := l.began.Add(dueAt(uint64(l.total), l.Rate))
+		allDue := l.dueTime(uint64(l.total))
 		l.sending.End(allDue)
 		l.toHandler.End(allDue)
 	}
@@ -145,52 +146,64 @@ func (l *load) run(ctx context.Context, producers, consumers []*client.Client) e
 // loadLead is how long the consumers run before the first message is due.
 const loadLead = 200 * time.Millisecond
 
-// sendTick is how often a sender checks for due messages.
+// sendTick is the shortest sleep of a sender that does not wait for answers. It bounds the cost of waking up.
 const sendTick = 250 * time.Microsecond
 
+func sleepAtLeastOneTick(ctx context.Context, d time.Duration) error {
+	return rig.Sleep(ctx, max(d, sendTick))
+}
+
+// sendingProducer is the part of client.Producer that a load uses.
+type sendingProducer interface {
+	Send(context.Context, *client.Message) (client.SendResult, error)
+	SendAsync(context.Context, *client.Message, func(client.SendResult, error)) error
+	Flush(context.Context) error
+}
+
 // send sends this producer's share of the messages, which is every Producers-th one, each at its due time.
-func (l *load) send(ctx context.Context, producer int, p *client.Producer) {
+func (l *load) send(ctx context.Context, producer int, p sendingProducer) {
 	body := make([]byte, l.Size)
 	copy(body[loadHead:], l.filler)
 	record, topics := l.sending.Recorder(), l.topics()
-	if rig.Sleep(ctx, time.Until(l.began)) != nil {
-		return
-	}
-	for number, total := producer, l.total; number < total && ctx.Err() == nil; {
-		for due := dueBy(l.Rate, time.Since(l.began)+1); number < min(due, total); number += l.Producers {
-			at := dueAt(uint64(number), l.Rate)
-			seal(body, at, uint64(number))
-			message := client.Message{Topic: topics[number%len(topics)], Body: body}
-			if err := p.SendAsync(ctx, &message, l.answered(record, at)); err != nil {
-				if ctx.Err() == nil {
-					record.Fail(1)
-					l.fail(fmt.Errorf("bench: send: %w", err))
-				}
-				return
-			}
+	timer := rig.SendTimer{Sleep: sleepAtLeastOneTick}
+	for number := producer; number < l.total; number += l.Producers {
+		due := l.dueTime(uint64(number))
+		start, err := timer.Wait(ctx, due)
+		if err != nil {
+			return
 		}
-		time.Sleep(sendTick)
+		seal(body, start.Sub(l.began), uint64(number))
+		message := client.Message{Topic: topics[number%len(topics)], Body: body}
+		if err := p.SendAsync(ctx, &message, l.answered(record, due, start)); err != nil {
+			if ctx.Err() == nil {
+				record.Fail(1)
+				l.fail(fmt.Errorf("bench: send: %w", err))
+			}
+			return
+		}
 	}
 	_ = p.Flush(ctx) // the callbacks have recorded the failures
 }
 
 // sendAndWait is like send, but waits for each answer. A message that is overdue by then is sent at once.
-func (l *load) sendAndWait(ctx context.Context, producer int, p *client.Producer) {
+func (l *load) sendAndWait(ctx context.Context, producer int, p sendingProducer) {
 	message := client.Message{Body: make([]byte, l.Size)}
 	copy(message.Body[loadHead:], l.filler)
 	record, topics := l.sending.Recorder(), l.topics()
+	var timer rig.SendTimer
 	for number := producer; number < l.total; number += l.Producers {
-		at := dueAt(uint64(number), l.Rate)
-		if rig.Sleep(ctx, time.Until(l.began.Add(at))) != nil {
+		due := l.dueTime(uint64(number))
+		start, err := timer.Wait(ctx, due)
+		if err != nil {
 			return
 		}
-		seal(message.Body, at, uint64(number))
+		seal(message.Body, start.Sub(l.began), uint64(number))
 		message.Topic = topics[number%len(topics)]
 		result, err := p.Send(ctx, &message)
 		if ctx.Err() != nil {
 			return
 		}
-		l.answered(record, at)(result, err)
+		l.answered(record, due, start)(result, err)
 		if err != nil {
 			l.ended()
 			return
@@ -198,16 +211,17 @@ func (l *load) sendAndWait(ctx context.Context, producer int, p *client.Producer
 	}
 }
 
-// answered returns the callback for the answer to the message that was due at the given time.
-func (l *load) answered(record *Recorder, at time.Duration) func(client.SendResult, error) {
+func (l *load) dueTime(number uint64) time.Time { return l.began.Add(dueAt(number, l.Rate)) }
+
+// answered returns the callback for the answer to a message. Its latency counts from start.
+func (l *load) answered(record *Recorder, due, start time.Time) func(client.SendResult, error) {
 	return func(_ client.SendResult, err error) {
 		if err != nil {
 			record.Fail(1)
 			l.first.Set(fmt.Errorf("bench: send: %w", err))
 			return
 		}
-		due := l.began.Add(at)
-		record.Record(due, time.Since(due), 1)
+		record.Record(due, time.Since(start), 1)
 		l.sent.Add(1)
 	}
 }
@@ -219,15 +233,15 @@ func (l *load) fail(err error) {
 }
 
 // seal writes the head and the tail of a body in place. The buffer can be reused, because SendAsync copies it.
-func seal(body []byte, due time.Duration, number uint64) {
-	binary.LittleEndian.PutUint64(body, uint64(due))
+func seal(body []byte, start time.Duration, number uint64) {
+	binary.LittleEndian.PutUint64(body, uint64(start))
 	binary.LittleEndian.PutUint64(body[8:], number)
 	tail := len(body) - loadTail
 	binary.LittleEndian.PutUint32(body[tail:], codec.Checksum(0, body[:tail]))
 }
 
 // open parses a body. ok is false if the body is damaged or does not belong to this run.
-func (l *load) open(body []byte) (due time.Duration, number uint64, ok bool) {
+func (l *load) open(body []byte) (start time.Duration, number uint64, ok bool) {
 	tail := len(body) - loadTail
 	if len(body) != l.Size || binary.LittleEndian.Uint32(body[tail:]) != codec.Checksum(0, body[:tail]) {
 		return 0, 0, false

@@ -1,10 +1,15 @@
 package bench
 
 import (
+	"context"
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/leasemq/leasemq/bench/internal/rig"
+	"github.com/leasemq/leasemq/client"
 )
 
 // A body's fields are read back. A body with a flipped bit, another length or from another run is rejected.
@@ -28,6 +33,48 @@ func TestABodyProvesItself(t *testing.T) {
 	seal(body, 0, 10)
 	if _, _, ok := run.open(body); ok {
 		t.Error("a number that was never sent was taken")
+	}
+}
+
+// instantProducer answers at once, and notes the latency that a handler would see. One send blocks for a while first.
+type instantProducer struct {
+	sendingProducer
+	load      *load
+	stall     time.Duration
+	latencies []time.Duration
+}
+
+func (p *instantProducer) Flush(context.Context) error { return nil }
+
+func (p *instantProducer) SendAsync(_ context.Context, m *client.Message, done func(client.SendResult, error)) error {
+	start, number, _ := p.load.open(m.Body)
+	if int(number) == p.load.total/2 {
+		time.Sleep(p.stall)
+	}
+	p.latencies = append(p.latencies, time.Since(p.load.began)-start)
+	done(client.SendResult{}, nil)
+	return nil
+}
+
+// At this rate, several messages become due during each sleep of the sender.
+func TestLatencyIncludesAStallButNotTheSendersSleep(t *testing.T) {
+	const rate = 20_000
+	for _, stall := range []time.Duration{0, 200 * time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			run := &Run{Settings: Settings{Size: 64, Rate: rate, Producers: 1, Topics: 1}, began: time.Now()}
+			l := &load{Run: run, total: rate, sending: newLane("send", run.Size)}
+			p := &instantProducer{load: l, stall: stall}
+			l.send(t.Context(), 0, p)
+			slices.Sort(p.latencies)
+			// A fifth of the messages are due during the stall, so the 90th percentile has waited for half of it.
+			p50, p90 := p.latencies[rate/2], p.latencies[rate*9/10]
+			if p50 != 0 || (p90-stall/2).Abs() > stall/100 {
+				t.Errorf("to the handler, with a stall of %v: p50 %v, p90 %v", stall, p50, p90)
+			}
+			if answers := l.sending.rate(); answers.P50 > 1 || answers.Max < rig.Microseconds(stall) {
+				t.Errorf("to the answer, with a stall of %v: p50 %v µs, maximum %v µs", stall, answers.P50, answers.Max)
+			}
+		})
 	}
 }
 

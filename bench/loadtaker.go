@@ -19,7 +19,7 @@ type loadTaker struct {
 	moving   sync.RWMutex // held for writing during a pause
 	starts   sync.Map     // maps a *client.Delivery to its handler's start time, unless the handler failed
 
-	toHandler *Recorder // from the due time until the first handler starts
+	toHandler *Recorder // from the send until the first handler starts
 	hold      *Recorder // from the handler's start until the ack
 
 	mu     sync.Mutex
@@ -79,12 +79,12 @@ func (t *loadTaker) workOn(ctx context.Context, d *client.Delivery, now time.Tim
 		t.load.corrupt.Add(1)
 		return err
 	}
-	due, number, ok := t.load.open(body)
+	start, number, ok := t.load.open(body)
 	if !ok {
 		t.load.corrupt.Add(1)
 		return nil // an error would only cause a redelivery
 	}
-	t.note(d, due, number, now)
+	t.note(d, start, number, now)
 	if t.load.work != nil {
 		t.mu.Lock()
 		long := t.load.work(t.random)
@@ -99,15 +99,14 @@ func (t *loadTaker) workOn(ctx context.Context, d *client.Delivery, now time.Tim
 }
 
 // note counts a delivery whose handler is starting, as a first delivery, a duplicate or a hand-over.
-func (t *loadTaker) note(d *client.Delivery, due time.Duration, number uint64, now time.Time) {
+func (t *loadTaker) note(d *client.Delivery, start time.Duration, number uint64, now time.Time) {
 	if d.Attempt > 1 {
 		t.load.redelivered.Add(1)
 	}
 	switch before := t.load.ledger.start(number, t.number); before {
 	case 0:
-		at := t.load.began.Add(due)
 		t.load.noteFirstDelivery(now.Sub(t.load.began))
-		t.toHandler.Record(at, now.Sub(at), 1)
+		t.toHandler.Record(t.load.dueTime(number), now.Sub(t.load.began)-start, 1)
 	case t.number:
 		t.load.duplicates.Add(1)
 	default:

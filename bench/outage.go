@@ -42,7 +42,7 @@ succeeds at its next attempt. --scale shortens the outage and the back-off equal
 attempts stays the same.
 
 Throughout the run, another group receives --rate messages per second from another topic. The rows
-before, during and after show its latency from a message's scheduled send until a consumer has it.
+before, during and after show its latency from a message's send until a consumer has it.
 
 The report also shows the growth of the broker's memory and log. Any retrying job needs 93 bytes of
 memory, and the rest is its failure history.`,

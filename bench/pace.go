@@ -8,8 +8,8 @@ import (
 )
 
 // pacer schedules the messages of a run. With a rate, message n (from 0) is due n/rate after the start, however slow
-// the answers are. A late sender sends at once, and the latency counts from the due time. Without a rate, a message is
-// due when a sender asks for it.
+// the answers are. A late sender sends at once; rig.SendTimer says from when the latency counts. Without a rate, a
+// message is due when a sender asks for it.
 type pacer struct {
 	began time.Time
 	until time.Time // without a rate, the time at which sending stops; zero for no limit

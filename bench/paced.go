@@ -12,11 +12,11 @@ import (
 	"github.com/leasemq/leasemq/client"
 )
 
-// pacedBytes is the minimum size of a body, which holds its due time.
+// pacedBytes is the minimum size of a body, which holds the start of its latency.
 const pacedBytes = 8
 
 // paced is a background load that sends and consumes messages on a separate topic at the run's rate, until it is
-// closed. It records the time from each message's due time to its pop in the current recorder.
+// closed. It records the time from each message's send to its pop in the current recorder.
 type paced struct {
 	record atomic.Pointer[Recorder]
 	first  rig.FirstError
@@ -63,13 +63,15 @@ func (p *paced) close(ctx context.Context) {
 func (p *paced) send(ctx context.Context, run *Run, began time.Time) {
 	producer, pace := p.clients[0].Producer(run.producerOptions()), newPacer(began, time.Time{}, run.Rate, 0)
 	body := run.body(run.Size, 5)
+	timer := rig.SendTimer{Sleep: sleepAtLeastOneTick}
 	for {
 		due, _ := pace.next(time.Now(), 1)
-		if wait := time.Until(due); wait > 0 && rig.Sleep(ctx, max(wait, sendTick)) != nil {
+		start, err := timer.Wait(ctx, due)
+		if err != nil {
 			return
 		}
-		binary.LittleEndian.PutUint64(body, uint64(due.Sub(began)))
-		err := producer.SendAsync(ctx, &client.Message{Topic: p.topic, Body: body}, func(_ client.SendResult, err error) {
+		binary.LittleEndian.PutUint64(body, uint64(start.Sub(began)))
+		err = producer.SendAsync(ctx, &client.Message{Topic: p.topic, Body: body}, func(_ client.SendResult, err error) {
 			if err != nil && ctx.Err() == nil {
 				p.first.Set(fmt.Errorf("bench: send: %w", err))
 			}
@@ -87,8 +89,8 @@ func (p *paced) take(ctx context.Context, began time.Time) error {
 		if err != nil || len(body) < pacedBytes {
 			return fmt.Errorf("bench: a body of %d bytes: %w", len(body), err)
 		}
-		due := began.Add(time.Duration(binary.LittleEndian.Uint64(body)))
-		p.record.Load().Record(due, now.Sub(due), 1)
+		start := began.Add(time.Duration(binary.LittleEndian.Uint64(body)))
+		p.record.Load().Record(start, now.Sub(start), 1)
 		return nil
 	})
 }

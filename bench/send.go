@@ -26,7 +26,7 @@ func (*sendWorkload) About() About {
 	return About{
 		Name: "send", Short: "Measure sends at full speed or at a fixed rate",
 		Long: `Sends batches over several connections. Latency is the time from a request until its answer. With
---rate, it counts from the request's scheduled time, so it includes stalls.
+--rate, a request that a stall has held up counts from its scheduled time.
 
 If the broker answers before it flushes, the clock runs until the last message is on disk, and the
 report also shows the rate of answers. The report includes the round-trip time of heartbeats.`,
@@ -185,13 +185,16 @@ func (s *sending) run(ctx context.Context, p *pacer) error {
 func (x *sender) work(ctx context.Context, p *pacer) error {
 	ended := time.Time{}
 	defer func() { x.run.lane.End(ended) }()
+	var timer rig.SendTimer
 	for now := time.Now(); ; {
 		due, n := p.next(now, len(x.messages))
 		if n == 0 {
 			return nil
 		}
+		start := due
 		if p.rate > 0 {
-			if err := rig.Sleep(ctx, due.Sub(now)); err != nil {
+			var err error
+			if start, err = timer.Wait(ctx, due); err != nil {
 				return err
 			}
 		}
@@ -209,7 +212,7 @@ func (x *sender) work(ctx context.Context, p *pacer) error {
 			return err
 		}
 		now = time.Now()
-		x.record.Record(due, now.Sub(due), n)
+		x.record.Record(due, now.Sub(start), n)
 		x.run.sent.Add(uint64(n))
 		ended = now
 	}

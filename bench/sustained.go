@@ -22,8 +22,8 @@ func (*sustainedWorkload) About() About {
 		Name: "sustained", Short: "Measure single sends from many connections over a long time",
 		Long: `Sends single messages at a fixed rate over many connections, while consumers (client.Consumer) ack
 them. Each connection waits for the answer before it sends again. Latency is the time from a
-message's scheduled send until its answer, so it includes stalls. Every message is verified, as in
-'bench e2e'. An embedded broker has a short retention, so that it deletes segments during the run.
+message's send until its answer. As in 'bench e2e', it includes stalls, and every message is
+verified. An embedded broker has a short retention, so that it deletes segments during the run.
 
 For each quarter of the run, the report shows the peak size of the broker's memory, snapshot and
 log. The counters memory_bytes_most, snapshot_bytes_most and log_bytes_most are the peaks of the

@@ -201,25 +201,27 @@ func (run *Run) newBeside(ctx context.Context, c *client.Client, newcomer bool) 
 
 func (b *beside) work(ctx context.Context, until time.Time) error {
 	pace := newPacer(time.Now(), time.Time{}, b.rate, 0)
+	var timer rig.SendTimer
 	for first := true; ; first = false {
 		due, _ := pace.next(time.Now(), 1)
 		if due.After(until) && !first {
 			return nil
 		}
-		if wait := time.Until(due); wait > 0 && rig.Sleep(ctx, wait) != nil {
+		start, err := timer.Wait(ctx, due)
+		if err != nil {
 			return ctx.Err()
 		}
 		if _, err := b.producer.Send(ctx, &client.Message{Topic: b.topic, Body: make([]byte, besideBytes)}); err != nil {
 			return fmt.Errorf("bench: send: %w", err)
 		}
-		if err := b.take(ctx, due); err != nil {
+		if err := b.take(ctx, start); err != nil {
 			return err
 		}
 	}
 }
 
-// take pops and acks one message, and records its latency since due.
-func (b *beside) take(ctx context.Context, due time.Time) error {
+// take pops and acks one message, and records its latency since start.
+func (b *beside) take(ctx context.Context, start time.Time) error {
 	session := b.session
 	if b.newcomer {
 		clients, err := b.run.dialAll(ctx, "leasemq bench unread", 1)
@@ -240,7 +242,7 @@ func (b *beside) take(ctx context.Context, due time.Time) error {
 		return fmt.Errorf("bench: pop of what was sent: %d messages", len(batch.Deliveries))
 	}
 	now := time.Now()
-	b.record.Record(due, now.Sub(due), 1)
+	b.record.Record(start, now.Sub(start), 1)
 	b.lane.End(now)
 	if _, err := session.Ack(ctx, batch.Deliveries...); err != nil {
 		return fmt.Errorf("bench: ack: %w", err)

@@ -10,9 +10,11 @@ import (
 	"time"
 
 	"github.com/HdrHistogram/hdrhistogram-go"
+
+	"github.com/leasemq/leasemq/bench/internal/rig"
 )
 
-// endToEnd sends at a fixed rate, and measures the time from a message's scheduled send until a consumer has its body.
+// endToEnd sends at a fixed rate, and measures the time from a message's send until a consumer has its body.
 // Each connection sends its due messages every millisecond or two.
 func endToEnd(ctx context.Context, b *run) (metrics, error) {
 	producers, consumers, err := b.connect(ctx)
@@ -42,13 +44,13 @@ func endToEnd(ctx context.Context, b *run) (metrics, error) {
 
 // pace sends one connection's messages on schedule, and returns when all are confirmed.
 func (b *run) pace(ctx context.Context, s *schedule, p producer, noise [][]byte) error {
+	timer := rig.SendTimer{Sleep: s.sleep}
 	for tick := range s.ticks {
-		due := time.Duration(tick) * s.tick
-		time.Sleep(time.Until(s.began.Add(due)))
-		if ctx.Err() != nil {
-			return ctx.Err()
+		start, err := timer.Wait(ctx, s.began.Add(time.Duration(tick)*s.tick))
+		if err != nil {
+			return err
 		}
-		if err := p.post(bodiesDue(noise, tick, s.perTick, due)); err != nil {
+		if err := p.post(bodiesDue(noise, tick, s.perTick, start.Sub(s.began))); err != nil {
 			return err
 		}
 		b.sent.Add(int64(s.perTick))
@@ -64,6 +66,7 @@ type schedule struct {
 	tick    time.Duration // each connection sends perTick messages per tick
 	perTick int
 	ticks   int
+	sleep   func(context.Context, time.Duration) error // for tests
 
 	mu        sync.Mutex
 	histogram *hdrhistogram.Histogram
@@ -79,13 +82,13 @@ func newSchedule(began time.Time, rate int, d time.Duration) *schedule {
 
 func (s *schedule) came(body []byte) {
 	now := time.Since(s.began)
-	due := time.Duration(binary.LittleEndian.Uint64(body))
-	if due < s.warm {
+	start := time.Duration(binary.LittleEndian.Uint64(body))
+	if start < s.warm {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.histogram.RecordValue(int64(now - due))
+	s.histogram.RecordValue(int64(now - start))
 }
 
 // maxLag is how far a peer may lag when the last message has been sent.
@@ -101,12 +104,12 @@ func (s *schedule) keptUp(now time.Time, waiting int64) error {
 	return fmt.Errorf("it does not keep up: the last of %d/s was confirmed %.1f s late, when %d had not been taken", s.rate, late.Seconds(), waiting)
 }
 
-// bodiesDue returns n new bodies for a tick. Each is noise that begins with its due time.
-func bodiesDue(noise [][]byte, tick, n int, due time.Duration) [][]byte {
+// bodiesDue returns n new bodies for a tick. Each is noise that begins with the start of its latency.
+func bodiesDue(noise [][]byte, tick, n int, start time.Duration) [][]byte {
 	bodies := make([][]byte, n)
 	for i := range bodies {
 		bodies[i] = slices.Clone(noise[(tick*n+i)%len(noise)])
-		binary.LittleEndian.PutUint64(bodies[i], uint64(due))
+		binary.LittleEndian.PutUint64(bodies[i], uint64(start))
 	}
 	return bodies
 }

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -139,6 +140,45 @@ func TestSettled(t *testing.T) {
 			t.Errorf("10 sent, 7 settled, %d left: %v", left, err)
 		}
 		cancel()
+	}
+}
+
+// instantPeer delivers each message as soon as it is posted. One post blocks for a while before that.
+type instantPeer struct {
+	producer
+	schedule *schedule
+	stall    time.Duration
+	numPosts int
+}
+
+func (p *instantPeer) flush() error { return nil }
+
+func (p *instantPeer) post(bodies [][]byte) error {
+	if p.numPosts++; p.numPosts == p.schedule.ticks/2 {
+		time.Sleep(p.stall)
+	}
+	for _, body := range bodies {
+		p.schedule.came(body)
+	}
+	return nil
+}
+
+func TestLatencyIncludesAStallButNotALateTimer(t *testing.T) {
+	const oversleep = 2500 * time.Microsecond // more than a tick
+	for _, stall := range []time.Duration{0, 200 * time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newSchedule(time.Now(), 20_000, time.Second)
+			s.sleep = func(_ context.Context, d time.Duration) error {
+				time.Sleep(d + oversleep)
+				return nil
+			}
+			err := new(run).pace(t.Context(), s, &instantPeer{schedule: s, stall: stall}, [][]byte{make([]byte, 8)})
+			// A fifth of the messages are due during the stall, so the 90th percentile has waited for half of it.
+			p50, p90 := time.Duration(s.histogram.ValueAtQuantile(50)), time.Duration(s.histogram.ValueAtQuantile(90))
+			if err != nil || p50 > time.Microsecond || (p90-stall/2).Abs() > stall/20+time.Microsecond {
+				t.Errorf("with a stall of %v: p50 %v, p90 %v, error %v", stall, p50, p90, err)
+			}
+		})
 	}
 }
 

@@ -103,6 +103,8 @@ func workloads() []workload {
 			sends: true, takes: true, callers: peakCallers, size: 1800, flushed: true, alone: true, run: peakThroughGateway},
 		{id: "fail-over", title: "from kill -9 of the leader until the next confirmed send", sends: true, single: true, size: 1024, flushed: true, failsOver: true, run: failOver},
 		{id: "e2e", title: "send to handler at 20,000 messages/s, 1 KiB", sends: true, takes: true, size: 1024, rate: 20_000, run: endToEnd},
+		{id: "e2e-flushed", title: "send to handler at 2,000 messages/s, 1 KiB, flushed before the answer",
+			sends: true, takes: true, size: 1024, rate: 2000, flushed: true, run: endToEnd},
 		{id: "e2e-slow", title: "send to handler at 2,000 messages/s, 1 KiB", sends: true, takes: true, size: 1024, rate: 2000, run: endToEnd},
 	}
 }
