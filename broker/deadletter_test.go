@@ -9,6 +9,7 @@ import (
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/text/errorprint"
+	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -307,6 +308,31 @@ func TestTopicOfDeadLetters(t *testing.T) {
 	}
 	if n := len(c.dead(protocol.ListDeadRequest{Group: "auditors"})); n != 1 {
 		t.Errorf("%d dead letters of the readers", n)
+	}
+}
+
+// Each PUBLISHED record stands for one hold of the lock, and one wake-up of the log's writer.
+func TestDeadLettersAreCopiedInSlices(t *testing.T) {
+	for _, x := range []struct{ letters, bodyBytes, wantSlices int }{{150, 10, 2}, {30, 10 << 10, 2}} {
+		r := newRig(t, nil)
+		c := r.dial()
+		session := c.limited("billing", protocol.GroupRules{MaxFailures: 1})
+		for range x.letters {
+			c.sendBodies("jobs", strings.Repeat("x", x.bodyBytes))
+			c.failOnce(session, "jobs", "card declined")
+		}
+		before := r.e.Log().Appended()
+		r.e.leader().CopyDeadLetters()
+		r.commit()
+		records := map[codec.Type]int{}
+		err := r.e.Log().Scan(t.Context(), before, r.e.Log().Appended(), func(rec mmaplog.Record) error {
+			records[rec.Header.Type]++
+			return nil
+		})
+		left := r.e.node.State.Leases.Unpublished()
+		if err != nil || left != 0 || records[codec.TypeMessage] != x.letters || records[codec.TypePublished] != x.wantSlices {
+			t.Errorf("%+v: %d copies in %d slices, and %d are left: %v", x, records[codec.TypeMessage], records[codec.TypePublished], left, err)
+		}
 	}
 }
 

@@ -27,8 +27,10 @@ import (
 
 const (
 	deadTopicEvery = 250 * time.Millisecond
-	// deadTopicSlice is how many dead letters are listed in one hold of the lock.
+	// deadTopicSlice is how many dead letters are listed or copied in one hold of the lock.
 	deadTopicSlice = 100
+	// deadTopicSliceBytes ends a slice early, so that large bodies need neither much memory nor a long hold.
+	deadTopicSliceBytes = 256 << 10
 	// TopicKeyMs is the deduplication window of a %DLQ% topic, which suppresses a second copy after a crash.
 	TopicKeyMs = 60 * 60 * 1000
 )
@@ -83,11 +85,28 @@ func (d *Copier) CopySome(run background.Run) (more bool) {
 
 // copyDead copies rows for as long as wanted returns true, and reports whether it copied all. It takes the lock.
 func (d *Copier) copyDead(rows []node.MessageRow, group string, wanted func() bool) bool {
+	for len(rows) > 0 {
+		copies := d.buildCopies(rows, group)
+		done := false
+		if len(copies) > 0 && wanted() {
+			d.Hold(func(*journal.Tx) { done = d.publish(rows[:len(copies)], group, copies) })
+		}
+		if !done {
+			return false // a later pass retries
+		}
+		rows = rows[len(copies):]
+	}
+	return true
+}
+
+// buildCopies returns the copies of the first rows, up to one that cannot be read now. An element is nil if its dead
+// letter can have no copy. It reads the log.
+func (d *Copier) buildCopies(rows []node.MessageRow, group string) (copies []*send.Message) {
 	describe := d.Describer(true)
-	for i := range rows {
+	for i, bytes := 0, 0; i < len(rows) && bytes < deadTopicSliceBytes; i++ {
 		letter, ok, err := describe(&rows[i])
 		if errors.Is(err, stored.ErrLater) {
-			return false // a later pass retries
+			break
 		}
 		var m *send.Message
 		if ok && err == nil {
@@ -97,15 +116,9 @@ func (d *Copier) copyDead(rows []node.MessageRow, group string, wanted func() bo
 			d.Logger.Error("a dead letter cannot be copied to the topic of dead letters", "group", group,
 				"topic", rows[i].Topic, "queue", rows[i].Name.Queue, "offset", rows[i].Offset, "error", err)
 		}
-		done := false
-		if wanted() {
-			d.Hold(func(*journal.Tx) { done = d.publishOne(&rows[i], group, m) })
-		}
-		if !done {
-			return false // a later pass retries
-		}
+		copies, bytes = append(copies, m), bytes+len(letter.Record)
 	}
-	return true
+	return copies
 }
 
 // next lists uncopied dead letters of one subscription. It checks at most scanSlice subscriptions; more is false once a
@@ -253,30 +266,41 @@ func endWord(end protocol.AttemptEnd) string {
 	return ""
 }
 
-// publishOne appends the copy m and marks the dead letter as copied. m is nil if no copy could be built. It returns
-// false if there is no room, or if the %DLQ% topic was just deleted.
-func (d *Copier) publishOne(x *node.MessageRow, group string, m *send.Message) (done bool) {
-	slot, ok := d.State.Leases.SlotOf(x.Sub)
+// publish appends the copies of dead letters of one subscription, and marks them as copied with one record. It returns
+// false if it has stopped early.
+func (d *Copier) publish(rows []node.MessageRow, group string, copies []*send.Message) (done bool) {
+	record := &codec.Published{Sub: rows[0].Sub}
+	slot, ok := d.State.Leases.SlotOf(record.Sub)
 	if !ok {
 		return true
 	}
-	if letter, dead := d.State.Leases.DeadAt(slot, x.Name.Queue, x.Offset); !dead || letter.Token != x.Token {
-		return true // it was retried or dropped meanwhile
-	}
-	topicSlot, there := d.State.Topics.Named(protocol.DeadLetterPrefix + group)
-	need, sends := journal.Need{Bytes: 2 * node.SmallRecordBytes}, m != nil && !IsTopic(x.Topic)
-	if sends {
-		need.Bytes, need.Disk = need.Bytes+len(m.Payload), journal.ForMessages
-		if !there || !d.SegmentReady(int64(need.Bytes), 0) || d.Index.DirtyFree() <= 0 {
-			return false
+	d.TryWrite(journal.Need{Bytes: node.SmallRecordBytes + len(rows)*codec.HeldMessageBytes}, func(tx *journal.Tx) {
+		done = true
+		for i := range rows {
+			x := &rows[i]
+			if letter, dead := d.State.Leases.DeadAt(slot, x.Name.Queue, x.Offset); !dead || letter.Token != x.Token {
+				continue // it was retried or dropped meanwhile
+			}
+			if done = copies[i] == nil || IsTopic(x.Topic) || d.store(group, copies[i]); !done {
+				break
+			}
+			record.Messages = append(record.Messages, codec.HeldMessage{Queue: x.Name.Queue, Offset: x.Offset, Token: x.Token})
 		}
-	}
-	d.TryWrite(need, func(tx *journal.Tx) {
-		if done = !sends || d.sender.StoreKeyed(topicSlot, m); done {
-			tx.Append(&codec.Published{
-				Sub: x.Sub, Messages: []codec.HeldMessage{{Queue: x.Name.Queue, Offset: x.Offset, Token: x.Token}},
-			})
+		if len(record.Messages) > 0 {
+			tx.Append(record)
 		}
 	})
+	return done
+}
+
+// store appends a copy. It returns false if there is no room, or if the %DLQ% topic was just deleted.
+func (d *Copier) store(group string, m *send.Message) (done bool) {
+	topicSlot, there := d.State.Topics.Named(protocol.DeadLetterPrefix + group)
+	// The second small record stands for the PUBLISHED record, for which the disk must have room too.
+	need := journal.Need{Bytes: 2*node.SmallRecordBytes + len(m.Payload), Disk: journal.ForMessages}
+	if !there || !d.SegmentReady(int64(need.Bytes), 0) || d.Index.DirtyFree() <= 0 {
+		return false
+	}
+	d.TryWrite(need, func(*journal.Tx) { done = d.sender.StoreKeyed(topicSlot, m) })
 	return done
 }
