@@ -87,6 +87,10 @@ type text string
 func (t *text) UnmarshalJSON(b []byte) error {
 	switch b[0] {
 	case '"':
+		if content, ok := literalContent(b); ok {
+			*t = text(content)
+			return nil
+		}
 		if err := json.Unmarshal(b, (*string)(t)); err != nil {
 			return err
 		}
@@ -98,6 +102,12 @@ func (t *text) UnmarshalJSON(b []byte) error {
 	}
 	*t = text(b)
 	return nil
+}
+
+// literalContent returns the content of a valid JSON string if that needs no decoding, as most do.
+func literalContent(quoted []byte) (content []byte, ok bool) {
+	content = quoted[1 : len(quoted)-1]
+	return content, bytes.IndexByte(content, '\\') < 0 && utf8.Valid(content)
 }
 
 var errHalfCharacter = errors.New(`half a character: a \ud800 to \udfff without its other half`)
@@ -284,6 +294,9 @@ func (f *fields) body() ([]byte, error) {
 	case f.BodyBase64 != nil:
 		return nil, errors.New("both body and body_base64")
 	case f.Body[0] == '"':
+		if content, ok := literalContent(f.Body); ok {
+			return content, nil
+		}
 		var s text
 		err := s.UnmarshalJSON(f.Body)
 		return []byte(s), err

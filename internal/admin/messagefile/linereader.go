@@ -17,7 +17,7 @@ type lineReader struct {
 	ended bool   // the latest line ended with a newline
 }
 
-func newLineReader(from io.Reader, most int) *lineReader {
+func newLineReader(from io.Reader, bufferBytes, most int) *lineReader {
 	return &lineReader{from: bufio.NewReaderSize(from, bufferBytes), most: most}
 }
 

@@ -29,7 +29,7 @@ func TestLines(t *testing.T) {
 			"whole": strings.NewReader(c.input), "in pieces": iotest.HalfReader(strings.NewReader(c.input)),
 			"end with data": iotest.DataErrReader(strings.NewReader(c.input)),
 		} {
-			r := newLineReader(from, 1<<20)
+			r := newLineReader(from, maxBufferBytes, 1<<20)
 			var got []string
 			for {
 				line, err := r.next()
@@ -58,7 +58,7 @@ func TestLinesHaveALimit(t *testing.T) {
 		{strings.Repeat("x", most+1), "line 1 is longer"},
 		{"\n" + strings.Repeat("x", 10*most), "line 2 is longer"},
 	} {
-		r := newLineReader(strings.NewReader(c.input), most)
+		r := newLineReader(strings.NewReader(c.input), maxBufferBytes, most)
 		var err error
 		for err == nil {
 			_, err = r.next()
@@ -67,7 +67,7 @@ func TestLinesHaveALimit(t *testing.T) {
 			t.Errorf("got %v, want %s", err, c.line)
 		}
 	}
-	r := newLineReader(strings.NewReader(strings.Repeat("x", most)+"\n"), most)
+	r := newLineReader(strings.NewReader(strings.Repeat("x", most)+"\n"), maxBufferBytes, most)
 	if line, err := r.next(); err != nil || len(line) != most {
 		t.Errorf("a line of the longest length: %d bytes, %v", len(line), err)
 	}
@@ -75,7 +75,7 @@ func TestLinesHaveALimit(t *testing.T) {
 
 func TestLinesTellOfAnInputThatBreaks(t *testing.T) {
 	broken := errors.New("the cable was pulled")
-	r := newLineReader(io.MultiReader(strings.NewReader("a\nhalf a li"), iotest.ErrReader(broken)), 1<<20)
+	r := newLineReader(io.MultiReader(strings.NewReader("a\nhalf a li"), iotest.ErrReader(broken)), maxBufferBytes, 1<<20)
 	if line, err := r.next(); err != nil || string(line) != "a" {
 		t.Fatalf("%q, %v", line, err)
 	}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"reflect"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -373,5 +374,31 @@ func TestInvisible(t *testing.T) {
 	}
 	if _, _, err := readAll(t, `{"invisible":"soon"}`, options("jsonl")); err == nil || !strings.Contains(err.Error(), `invisible is "soon"`) {
 		t.Errorf("%v", err)
+	}
+}
+
+// The HTTP API reads each batch with a new Reader.
+func TestASmallBatchAllocatesLittle(t *testing.T) {
+	line := `{"tag":"mail","order_key":"customer-7","body":"` + strings.Repeat("x", 200) + `"}` + "\n"
+	measure := func(numLines int) (allocations, bytes uint64) {
+		input := strings.NewReader(strings.Repeat(line, numLines))
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		r, err := New(input, options("jsonl"))
+		for numRead := 0; err == nil; numRead++ {
+			if _, _, err = r.Next(); err != nil && (err != io.EOF || numRead != numLines) {
+				t.Fatalf("after %d messages: %v", numRead, err)
+			}
+		}
+		runtime.ReadMemStats(&after)
+		return after.Mallocs - before.Mallocs, after.TotalAlloc - before.TotalAlloc
+	}
+	measure(1) // encoding/json caches what it learns about a type
+	if _, bytes := measure(1); bytes > 64<<10 {
+		t.Errorf("a batch of one line allocates %d bytes", bytes)
+	}
+	const numLines, maxPerLine = 100, 15
+	if allocations, _ := measure(numLines); allocations > numLines*maxPerLine {
+		t.Errorf("%d lines need %d allocations", numLines, allocations)
 	}
 }

@@ -77,7 +77,7 @@ func (s *Seen) addOddRow(line int, why string) {
 	}
 }
 
-const bufferBytes = 256 << 10
+const maxBufferBytes = 256 << 10
 
 // jsonFactor is how many times longer than its body the JSON text of a message may be.
 const jsonFactor = 6
@@ -85,7 +85,10 @@ const jsonFactor = 6
 // New returns a Reader of input. It reads only the first bytes, which may be a byte order mark.
 func New(input io.Reader, o Options) (*Reader, error) {
 	r := new(Reader)
-	from := input
+	from, bufferBytes := input, maxBufferBytes
+	if inMemory, ok := input.(interface{ Len() int }); ok { // clearing large buffers would dominate a small HTTP batch
+		bufferBytes = min(bufferBytes, inMemory.Len())
+	}
 	if !o.Raw && (o.Format != "whole" || o.Encoding != "") {
 		var err error
 		if from, err = toUTF8(bufio.NewReaderSize(input, bufferBytes), &o); err != nil {
@@ -94,13 +97,13 @@ func New(input io.Reader, o Options) (*Reader, error) {
 	}
 	switch o.Format {
 	case "lines":
-		r.format = &lines{from: newLineReader(from, codec.MaxDecompressed), raw: o.Raw, keepCR: o.Raw || o.KeepCR, seen: &r.Seen}
+		r.format = &lines{from: newLineReader(from, bufferBytes, codec.MaxDecompressed), raw: o.Raw, keepCR: o.Raw || o.KeepCR, seen: &r.Seen}
 	case "whole":
 		r.format = &whole{from: from, most: codec.MaxDecompressed}
 	case "jsonl":
-		r.format = &jsonLines{from: newLineReader(from, jsonFactor*codec.MaxDecompressed), options: &o}
+		r.format = &jsonLines{from: newLineReader(from, bufferBytes, jsonFactor*codec.MaxDecompressed), options: &o}
 	case "csv":
-		r.format = &table{from: newLineReader(from, jsonFactor*codec.MaxDecompressed), options: &o, seen: &r.Seen}
+		r.format = &table{from: newLineReader(from, bufferBytes, jsonFactor*codec.MaxDecompressed), options: &o, seen: &r.Seen}
 	default:
 		return nil, fmt.Errorf("unknown format %q", o.Format)
 	}
