@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/leasemq/leasemq/client"
 )
@@ -80,13 +81,15 @@ func (t *trial) backlog() (sum client.Backlog) {
 	return sum
 }
 
-// awaitEnd returns when the broker has stored the end of every job.
+// awaitEnd returns when the broker has stored the end of every job. Each question costs the broker CPU time, so it
+// asks often only when the end is near.
 func (t *trial) awaitEnd() {
-	var b client.Backlog
-	await(func() bool {
-		b = t.backlog()
-		return b.Open == 0
-	})
+	began, b := time.Now(), t.backlog()
+	for ; b.Open > 0; b = t.backlog() {
+		elapsed, numEnded := time.Since(began), max(1, t.numJobs-int(b.Open))
+		remaining := elapsed * time.Duration(b.Open) / time.Duration(numEnded)
+		time.Sleep(max(time.Millisecond, min(elapsed, remaining)/4))
+	}
 	if t.action == reject {
 		expect("dead letters", int(b.Dead), t.numJobs)
 	} else {

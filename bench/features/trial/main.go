@@ -10,6 +10,7 @@ import (
 	"flag"
 	"fmt"
 	"log"
+	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
@@ -122,7 +123,7 @@ func runTrial(p path, f feature, numJobs int) any {
 	defer broker.Kill()
 	go func() {
 		t.broker = broker
-		t.client = get(client.Dial(ctx, broker.Addr, client.Options{}))
+		t.client = get(client.Dial(ctx, broker.Addr, client.Options{Logger: slog.New(slog.DiscardHandler)}))
 		t.producer = t.client.Producer(client.ProducerOptions{})
 		t.setUp()
 		p.run(t)
@@ -194,9 +195,9 @@ func expect[T comparable](what string, got, want T) {
 	}
 }
 
-// await polls rarely enough that the broker's CPU time does not notice it.
+// await is for the parts of a trial that are not measured.
 func await(isReached func() bool) {
-	for began := time.Now(); !isReached(); {
-		time.Sleep(time.Millisecond + time.Since(began)/100)
+	for !isReached() {
+		time.Sleep(10 * time.Millisecond)
 	}
 }
