@@ -13,6 +13,8 @@ import (
 
 	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -109,7 +111,8 @@ type sender struct {
 	options client.ProducerOptions
 	keys    bool // each message gets a unique key
 
-	orderKeys int // if not 0, each message gets one of this many order keys
+	orderKeys int  // if not 0, each message gets one of this many order keys
+	toShard   bool // the keys are marked, so that the shard accepts all of them
 }
 
 // newSending creates the topics and prepares Window senders per client. Each request is encoded once and then sent
@@ -120,6 +123,7 @@ func (run *Run) newSending(ctx context.Context, clients []*client.Client, lane *
 			return nil, err
 		}
 	}
+	shards, _ := plumbing.ShowShards(ctx, clients[0]) // a broker of 0.10 has no list
 	s := &sending{lane: lane}
 	body := run.body(run.Size, 1)
 	senders := len(clients) * run.Window
@@ -127,6 +131,7 @@ func (run *Run) newSending(ctx context.Context, clients []*client.Client, lane *
 		p := c.Producer(run.producerOptions())
 		for j := range run.Window {
 			x := &sender{run: s, producer: p, record: lane.Recorder(), results: make([]client.SendResult, 0, run.Batch), orderKeys: run.orderKeys}
+			x.toShard = len(shards.Names) > 0
 			for range run.Batch {
 				x.messages = append(x.messages, &client.Message{Body: body})
 			}
@@ -234,6 +239,11 @@ func (x *sender) next(n int) (*client.EncodedBatch, error) {
 	if x.orderKeys > 0 {
 		for _, m := range x.messages {
 			m.OrderKey = strconv.Itoa(mathrand.IntN(x.orderKeys))
+		}
+	}
+	if x.toShard && (x.keys || x.orderKeys > 0) {
+		for _, m := range x.messages {
+			m.Properties = []client.Property{{Name: codec.PropertyGeneratedKey, Value: protocol.RoutingKey(m.OrderKey, m.Key, m.UniqueKey)}}
 		}
 	}
 	if n < len(x.messages) || x.keys || x.orderKeys > 0 || x.client != nil {

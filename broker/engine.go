@@ -68,6 +68,10 @@ func Open(o Options) (*Engine, error) {
 	if err := e.node.Open(e.front); err != nil {
 		return nil, err
 	}
+	if err := e.node.CheckShardName(); err != nil {
+		e.Abort()
+		return nil, err
+	}
 	if o.Standby || o.Quorum != nil {
 		return e, nil
 	}

@@ -146,7 +146,7 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 			return 13
 		}
 		return 1
-	case codec.TypeUniqueRule:
+	case codec.TypeUniqueRule, codec.TypeShards:
 		return 14
 	case codec.TypeSite:
 		return codec.SiteFormat
@@ -192,7 +192,7 @@ func rowVersion(kind codec.RowKind) uint32 {
 		return 5
 	case kind == codec.RowShare, kind == codec.RowMember:
 		return 6
-	case kind >= codec.RowUniqueRule && kind <= codec.RowTakenKey:
+	case kind >= codec.RowUniqueRule && kind <= codec.RowTakenKey, kind == codec.RowShards:
 		return 14
 	case kind == codec.RowSite:
 		return codec.SiteFormat

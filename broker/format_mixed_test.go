@@ -53,6 +53,7 @@ func TestMixedDirectory(t *testing.T) {
 			r.writeAnswered("answered", 7)
 			r.writeResultCopy("moved")
 			r.writeReaders()
+			r.dialled().setShards("only", "only")
 			r.dialled().addUser("root")
 			r.as("root").addUser("shop", "send,cancel topic:moved")
 			r.as("root").addUser("approver", "signal topic:new-steps")

@@ -55,8 +55,9 @@ type Options struct {
 	// a missing unique key.
 	AssumeOutbox bool
 
-	// Shard is the name of the shard that this broker serves, or "". A sender that expects another name refuses the
-	// broker. It has at most 255 bytes, and senders accept only names that a topic could have.
+	// Shard is the name of the shard that this broker serves, or "". A new shard stores the name, and then no message until
+	// "leasemq shard set" gives it the list of shards. Open fails if the log has another name. A name has at most 255
+	// bytes, and senders accept only names that a topic could have.
 	Shard string
 	// Standby makes Open return an engine that only answers queries, until Engine.Lead is called.
 	Standby bool

@@ -146,6 +146,7 @@ func TestRightsOfEveryRequest(t *testing.T) {
 		protocol.OpListUsers:       {nil, "manage *"},
 		protocol.OpPrepareStop:     {&protocol.PrepareStopRequest{}, "manage *"},
 		protocol.OpChangeCluster:   {&protocol.ChangeClusterRequest{Change: protocol.TransferLead}, "manage *"},
+		protocol.OpSetShards:       {&protocol.SetShardsRequest{DryRun: true, Name: "a", Names: []string{"a"}}, "manage *"},
 		protocol.OpBeginBackup:     {&protocol.BeginBackupRequest{}, "follow *"},
 		protocol.OpFollowLog:       {&protocol.FollowLogRequest{}, "follow *"},
 		protocol.OpReadLog:         {&protocol.ReadLogRequest{Length: 1}, "follow *"},
@@ -163,6 +164,7 @@ func TestRightsOfEveryRequest(t *testing.T) {
 		protocol.OpDeleteSchedule: true, // its right depends on the schedule: see TestRightsOfSchedules
 		protocol.OpChangeSchedule: true,
 		protocol.OpRetireSite:     true, // it needs a proof: see TestOnlyANewerSiteWithTheSameKeyStopsABroker in package standby
+		protocol.OpShowShards:     true,
 		protocol.OpListSteps:      true, // it needs two rights: see TestAResultThatItsReaderMayNotSeeIsHiddenAndStopsTheParent
 		protocol.OpListTopics:     true, protocol.OpListTopicRules: true, protocol.OpListGroups: true, protocol.OpListStalled: true, protocol.OpListBacklog: true,
 	}

@@ -115,6 +115,9 @@ type StatusError struct {
 	Token uint64
 	Ago   time.Duration
 
+	// RightShard is the shard of a message that another shard has refused. The error then also matches ErrWrongShard.
+	RightShard string
+
 	cause  error
 	remedy string // for Go programs; it is not part of Message, which other entrances show too
 }

@@ -50,6 +50,8 @@ func (c clientInternals) ShareWill(share clienthook.ShareSocket) {
 	c.Owner.link.will.share.Store(&share)
 }
 
+func (c clientInternals) IsUp() bool { return c.Owner.isUp() }
+
 func (c clientInternals) GroupRules(ctx context.Context, name string) (GroupRules, error) {
 	return c.Owner.groupRules(ctx, name)
 }

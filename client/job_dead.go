@@ -460,7 +460,7 @@ func (r *bulkRun) send(ctx context.Context, letters []listedJob) (sent []listedJ
 		})
 		messages = append(messages, &Message{
 			Tag: x.Message.Tag(), Key: x.Message.Key(), OrderKey: x.Message.OrderKey(), Properties: properties, Body: body,
-			UniqueKey: fmt.Sprintf("dead letter %s %d", x.ID, x.Token),
+			UniqueKey: fmt.Sprintf("%s%s %d", codec.RetryKeyPrefix, x.ID, x.Token),
 		})
 		x.Message = nil // free its decompressed body
 	}

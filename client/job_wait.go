@@ -45,7 +45,7 @@ type JobRef struct {
 	OutboxOptional bool
 
 	// Shard is the job's SendResult.Shard. Only a ShardedProducer reads it. If it is empty, that producer asks one
-	// shard after the other, beginning with that of the unique key, and does not wait for an outbox.
+	// shard after the other, beginning with that of the unique key.
 	Shard string
 }
 

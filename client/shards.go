@@ -1,10 +1,8 @@
 package client
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"slices"
@@ -15,7 +13,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// ErrWrongShard means that the broker at a shard's address has the name of another shard. Nothing was sent to it.
+// ErrWrongShard means that the broker at a shard's address has the name of another shard, or that a shard has refused a
+// message whose key belongs to another one; see StatusError.RightShard. Nothing was stored.
 var ErrWrongShard = errors.New("leasemq: wrong shard")
 
 // Shards is a connection to each of several independent brokers or clusters that share the load of the same topics. It
@@ -30,7 +29,7 @@ const firstAttemptWithin = 2 * time.Second
 
 // DialShards connects to a list of named shards, such as "a=host1:7650,b=host2:7650". Each address is one that Dial
 // accepts, so the nodes of a cluster follow its name: "a=a1:7650,a2:7650,a3:7650,b=b1:7650,b2:7650,b3:7650". All
-// senders must use the same names, in any order.
+// senders must use the names that "leasemq shard set" has stored, in any order.
 //
 // A shard that is down delays DialShards for at most 2 s, and is then connected in the background. With
 // Options.ConnectInBackground, DialShards waits for none. Options.DialFor and Options.Shard are ignored.
@@ -131,20 +130,15 @@ func (s *Shards) ShardOf(m *Message) string {
 	return ""
 }
 
-func (m *Message) routingKey() string { return cmp.Or(m.OrderKey, m.Key, m.UniqueKey) }
+func (m *Message) routingKey() string { return protocol.RoutingKey(m.OrderKey, m.Key, m.UniqueKey) }
 
-// indexOfKey returns the shard for which the SHA-256 of NAME/KEY is highest. Senders of all languages and versions must
-// agree on that, so the rule cannot change.
-func (s *Shards) indexOfKey(key string) (index int) {
-	var highest [sha256.Size]byte
-	text := make([]byte, 0, protocol.MaxNameBytes+1+protocol.MaxFieldBytes)
-	for i, name := range s.names {
-		text = append(append(append(text[:0], name...), '/'), key...)
-		if sum := sha256.Sum256(text); bytes.Compare(sum[:], highest[:]) > 0 {
-			index, highest = i, sum
-		}
-	}
-	return index
+func (s *Shards) indexOfKey(key string) int { return protocol.ShardOfKey(s.names, key) }
+
+// nameRightShard completes the error of a message that belongs to the shard with an index in the broker's list.
+func (e *StatusError) nameRightShard(names []string, index int) {
+	e.RightShard, e.cause = entryAt(names, index), ErrWrongShard
+	e.Message = fmt.Sprintf("wrong shard: the key belongs to shard %s; send it there, or route over the shards %s",
+		e.RightShard, strings.Join(names, ","))
 }
 
 // Close calls Client.Close for all shards at the same time.

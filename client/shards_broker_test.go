@@ -18,8 +18,10 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/step"
 	"github.com/leasemq/leasemq/client/task"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 const threeShards = "a=a,b=b,c=c"
@@ -42,6 +44,11 @@ func withShards(t *testing.T, f func(s *shardTest)) {
 			t.Cleanup(h.close)
 			s.houses[name], s.lines[name] = h, &line{server: h.server, isProxy: true}
 		}
+		shards := s.dial(threeShards)
+		for _, name := range shards.Names() {
+			mustSucceed(t, plumbing.SetShards(t.Context(), shards.Client(name), &protocol.SetShardsRequest{Name: name, Names: shards.Names()}))
+		}
+		shards.Close()
 		f(s)
 	})
 }
@@ -129,7 +136,7 @@ func TestSwappedShardsStoreNothing(t *testing.T) {
 			s.Errorf("a send to a shard that was down at first: %v", err)
 		}
 
-		s.houses["b"].options.Shard = ""
+		s.houses["b"].options.Shard, s.houses["b"].options.Dir = "", testdir.New(s.T)
 		s.houses["b"].restart(0, s.lines["b"])
 		time.Sleep(time.Minute)
 		sent, err := shards.Producer(client.ProducerOptions{Create: true}).Send(s.Context(), m)
@@ -293,5 +300,60 @@ func TestAUniqueKeyFindsNoOtherJobWhileItsShardIsDown(t *testing.T) {
 		if job, err := p.InspectJob(ctx, client.JobRef{Topic: "jobs", UniqueKey: key}); !errors.Is(err, context.DeadlineExceeded) {
 			s.Errorf("the key has found %+v: %v", job, err)
 		}
+	})
+}
+
+func TestEachRefusedMessageNamesItsShard(t *testing.T) {
+	withShards(t, func(s *shardTest) {
+		shards := s.dial(threeShards)
+		var messages []*client.Message
+		for _, name := range shards.Names() {
+			messages = append(messages, &client.Message{Key: keyOf(shards, name)})
+		}
+		results, _ := shards.Client("a").Producer(client.ProducerOptions{Create: true}).SendBatch(s.Context(), "jobs", messages)
+		mustSucceed(s.T, results[0].Err)
+		stale, err := s.dial("a=a,b=b").Producer(client.ProducerOptions{Create: true}).SendBatch(s.Context(), "jobs", messages)
+		mustSucceed(s.T, errors.Join(stale[0].Err, stale[1].Err))
+		for err, want := range map[error]string{results[1].Err: "b", results[2].Err: "c", err: "c"} {
+			refusal, ok := errors.AsType[*client.StatusError](err)
+			if !ok || refusal.RightShard != want || !errors.Is(err, client.ErrWrongShard) || !errors.Is(err, client.ErrInvalid) {
+				s.Errorf("a key of shard %s gets %v", want, err)
+			}
+		}
+	})
+}
+
+func TestAChildStaysOnTheShardOfItsParent(t *testing.T) {
+	parent, child := task.NewWithResult[task.None, string]("parent", task.WithSteps()), task.NewWithResult[task.None, string]("child")
+	withShards(t, func(s *shardTest) {
+		ctx, shards := s.Context(), s.dial(threeShards)
+		var mux task.Mux
+		task.HandleWithResult(&mux, child, func(context.Context, task.None) (string, error) { return "done", nil })
+		task.HandleWithResult(&mux, parent, func(ctx context.Context, _ task.None) (string, error) {
+			id, err := step.Send(ctx, "child", child, task.None{}, task.OrderKey(keyOf(shards, "b")))
+			if err != nil {
+				return "", err
+			}
+			return child.Job(shards.Client("a").Producer(client.ProducerOptions{}), id).Wait(ctx)
+		})
+		var workers sync.WaitGroup
+		s.Cleanup(workers.Wait)
+		workers.Go(func() { mux.Work(ctx, shards.Client("a"), client.Handlers(2)) })
+		job, err := parent.Send(ctx, shards.Producer(client.ProducerOptions{Create: true}), task.None{}, task.OrderKey(keyOf(shards, "a")))
+		mustSucceed(s.T, err)
+		if got, err := job.Wait(ctx); got != "done" || err != nil {
+			s.Errorf("the parent has the result %q: %v", got, err)
+		}
+	})
+}
+
+func TestAShardedProducerLooksForAJobFromAnOutbox(t *testing.T) {
+	withShards(t, func(s *shardTest) {
+		p := s.dial(threeShards).Producer(client.ProducerOptions{Create: true})
+		time.AfterFunc(time.Second, func() {
+			p.Send(s.Context(), &client.Message{Topic: "jobs", Key: "k", UniqueKey: "token", Delay: time.Hour})
+		})
+		_, err := p.CancelJob(s.Context(), client.JobRef{Topic: "jobs", OutboxKey: "token"})
+		mustSucceed(s.T, err)
 	})
 }

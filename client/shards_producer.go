@@ -74,7 +74,7 @@ func (p *ShardedProducer) nameShard(r *SendResult, shard int) {
 	}
 }
 
-// Send is like Producer.Send. It can also fail with ErrWrongShard.
+// Send is like Producer.Send. It fails with ErrWrongShard if the list of shards or an address is out of date.
 func (p *ShardedProducer) Send(ctx context.Context, m *Message) (SendResult, error) {
 	shard := p.route(m)
 	result := SendResult{Err: p.refusal(shard)}

@@ -275,6 +275,7 @@ func vectors() []vector {
 			Name: []byte("shop"), Limits: []Rule{{Number: 0x21, InForce: true, Value: 0x2223242526272829}},
 			Rights: []Right{{Actions: 0x31, Of: 0x32, Pattern: []byte("orders*")}, {Actions: 1, Pattern: []byte("*")}},
 		}),
+		stateVector("SHARDS", &Shards{SinceMs: 0x0102030405060708, Name: []byte("a"), Members: []ShardMember{{[]byte("a")}, {[]byte("bc")}}}),
 		stateVector("STATED_RULES", &StatedRules{Group: 0x01020304, Rules: []Rule{{15, true, 1}, {28, true, 30<<32 | 60_000}}}),
 		stateVector("SESSION_OWNER", &SessionOwner{Session: 0x0102030405060708, User: 0x11121314}),
 		stateVector("row USERS", &UsersRow{NextUser: 0x01020304}),

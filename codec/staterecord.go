@@ -51,6 +51,8 @@ func NewStateRecord(t Type) StateRecord {
 		return new(Format)
 	case TypeSite:
 		return new(Site)
+	case TypeShards:
+		return new(Shards)
 	case TypeBackup:
 		return new(Backup)
 	case TypeTopic:

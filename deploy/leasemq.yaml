@@ -111,8 +111,8 @@ limit:
 #  unread: 512M
 #  output: 256M
 
-# name of the shard that this broker or cluster serves; a sender that expects another shard refuses it. Possible:
-# NAME. Default: none
+# name of the shard that this broker or cluster serves; a new shard stores no messages before 'leasemq shard set'.
+# Possible: NAME. Default: none
 #shard: ""
 
 # let a wait by unique key look for a job that has not been sent yet, even if no outbox relay has connected. Possible:

@@ -4064,6 +4064,32 @@ func (m *SetKeyLimitRequest) Decode(b []byte) error {
 }
 
 // Append appends the encoded body to dst.
+func (m *SetShardsRequest) Append(dst []byte) []byte {
+	dst = appendBool(dst, m.DryRun)
+	dst = appendBool(dst, m.Force)
+	dst = appendShort(dst, m.Name)
+	dst = appendCount(dst, len(m.Names))
+	for i := range m.Names {
+		dst = appendShort(dst, m.Names[i])
+	}
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *SetShardsRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "SET_SHARDS request"}
+	m.DryRun = r.bool("dry run")
+	m.Force = r.bool("force")
+	r.text("name", MaxWireNameBytes, &m.Name)
+	m.Names = resize(m.Names, r.count("names", 1, MaxShards))
+	for i := range m.Names {
+		r.entry("names", i)
+		r.text("names", MaxWireNameBytes, &m.Names[i])
+	}
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
 func (m *ShowAttemptsAnswer) Append(dst []byte) []byte {
 	dst = appendMedium(dst, m.Checkpoint)
 	dst = appendCount(dst, len(m.Attempts))
@@ -4179,6 +4205,29 @@ func (m *ShowRightsAnswer) Decode(b []byte) error {
 		x.Actions = r.u8("actions")
 		x.Of = NamesOf(r.u8("of"))
 		r.text("pattern", MaxFieldBytes, &x.Pattern)
+	}
+	return r.done()
+}
+
+func (m *ShowShardsAnswer) Append(dst []byte) []byte {
+	dst = appendBool(dst, m.AwaitsList)
+	dst = appendShort(dst, m.Name)
+	dst = appendCount(dst, len(m.Names))
+	for i := range m.Names {
+		dst = appendShort(dst, m.Names[i])
+	}
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *ShowShardsAnswer) Decode(b []byte) error {
+	r := reader{b: b, body: "SHOW_SHARDS answer"}
+	m.AwaitsList = r.bool("awaits list")
+	r.text("name", MaxFieldBytes, &m.Name)
+	m.Names = resize(m.Names, r.count("names", 1, MaxShards))
+	for i := range m.Names {
+		r.entry("names", i)
+		r.text("names", MaxWireNameBytes, &m.Names[i])
 	}
 	return r.done()
 }

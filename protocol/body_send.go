@@ -55,15 +55,21 @@ func AppendSendResult(dst []byte, m *SendResult) []byte {
 // AppendRefusal ends a SEND answer with SendAnswer.Refusal. text must not be empty, and is truncated to MaxFieldBytes.
 func AppendRefusal(dst []byte, text string) []byte { return appendText(dst, text) }
 
-// AppendSendAnswerTail ends a SEND answer with SendAnswer.Refusal and SendAnswer.Duplicates. Both may be empty.
-func AppendSendAnswerTail(dst []byte, refusal string, duplicates []uint32) []byte {
-	if refusal != "" || len(duplicates) > 0 {
+// AppendSendAnswerTail ends a SEND answer with SendAnswer.Refusal, Duplicates and Shards. Each may be empty.
+func AppendSendAnswerTail(dst []byte, refusal string, duplicates []uint32, shards []string) []byte {
+	if refusal != "" || len(duplicates)+len(shards) > 0 {
 		dst = appendText(dst, refusal)
 	}
-	if len(duplicates) > 0 {
+	if len(duplicates)+len(shards) > 0 {
 		dst = appendCount(dst, len(duplicates))
 		for _, index := range duplicates {
 			dst = appendU32(dst, index)
+		}
+	}
+	if len(shards) > 0 {
+		dst = appendCount(dst, len(shards))
+		for _, name := range shards {
+			dst = appendShort(dst, name)
 		}
 	}
 	return dst
@@ -74,7 +80,7 @@ func (m *SendAnswer) Append(dst []byte) []byte {
 	for i := range m.Results {
 		dst = AppendSendResult(dst, &m.Results[i])
 	}
-	return AppendSendAnswerTail(dst, m.Refusal, m.Duplicates)
+	return AppendSendAnswerTail(dst, m.Refusal, m.Duplicates, m.Shards)
 }
 
 func (m *SendAnswer) Decode(b []byte) error {
@@ -88,15 +94,23 @@ func (m *SendAnswer) Decode(b []byte) error {
 		copy(result.MessageID[:], row[12:28])
 		result.Handle = binary.LittleEndian.Uint64(row[28:])
 	}
-	m.Duplicates = m.Duplicates[:0]
+	m.Duplicates, m.Shards = m.Duplicates[:0], m.Shards[:0]
 	if len(r.b) == 0 {
 		m.Refusal = ""
 	} else if r.text("refusal", MaxFieldBytes, &m.Refusal); len(r.b) > 0 {
-		if m.Duplicates = resize(m.Duplicates, r.count("duplicates", 4, MaxSendEntries)); len(m.Duplicates) == 0 {
+		if m.Duplicates = resize(m.Duplicates, r.count("duplicates", 4, MaxSendEntries)); len(m.Duplicates)+len(r.b) == 0 {
 			r.fail(Invalid, "duplicates", 0, "is present but empty")
 		}
 		for i := range m.Duplicates {
 			m.Duplicates[i] = r.u32("duplicates")
+		}
+		if len(r.b) > 0 {
+			if m.Shards = resize(m.Shards, r.count("shards", 1, MaxShards)); len(m.Shards) == 0 {
+				r.fail(Invalid, "shards", 0, "is present but empty")
+			}
+			for i := range m.Shards {
+				r.text("shards", MaxWireNameBytes, &m.Shards[i])
+			}
 		}
 	} else if m.Refusal == "" {
 		r.fail(Invalid, "refusal", 0, "is present but empty")

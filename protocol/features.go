@@ -199,6 +199,9 @@ const (
 	// FeatureShard: the answer to HELLO may end with HelloAnswer.Shard.
 	FeatureShard uint64 = 1 << 17
 
+	// FeatureShardList: a SEND result may have the cause SendWrongShard, and the answer may end with SendAnswer.Shards.
+	FeatureShardList uint64 = 1 << 48
+
 	// FeatureLeaseClock: the answer to HEARTBEAT may end with HeartbeatAnswer.LeaseClockMs.
 	FeatureLeaseClock uint64 = 1 << 28
 
@@ -215,7 +218,7 @@ const (
 
 	// Features is the set of all features that this version knows, except for FeatureRuns.
 	Features = FeatureDuplicates |
-		FeatureSuspects | FeatureWills | FeatureDirectWills | FeatureLeaving | FeatureShard |
+		FeatureSuspects | FeatureWills | FeatureDirectWills | FeatureLeaving | FeatureShard | FeatureShardList |
 		FeatureSteps | FeatureStepRecovery | FeatureSignalValues |
 		FeatureExpiringTopics |
 		FeatureHistories | FeatureListedTags |

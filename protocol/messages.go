@@ -194,6 +194,9 @@ type SendAnswer struct {
 	// Duplicates are the indexes in Results, in ascending order, of the messages that were not stored because the topic
 	// already knew their unique key (FeatureDuplicates).
 	Duplicates []uint32
+	// Shards is the broker's list of shards, if a message may have the cause SendWrongShard. The Queue of such a result is
+	// the index of the right shard in this list (FeatureShardList).
+	Shards []string
 }
 
 // The values of PopRequest.Start, which select where a new subscription starts. A group's first POP on a topic creates

@@ -115,6 +115,9 @@ const (
 
 	OpNoteBroadcast Opcode = 0x54
 
+	OpShowShards Opcode = 0x59
+	OpSetShards  Opcode = 0x5d
+
 	// OpSessionEnded is pushed when a session that the connection has used ends (body: SessionEnded).
 	OpSessionEnded Opcode = 0x80
 	// OpDrain is pushed when the broker begins to shut down gracefully (no body).

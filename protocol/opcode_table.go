@@ -131,6 +131,9 @@ var opcodeTable = [256]opcodeRow{
 	OpChangeSchedule: {name: "CHANGE_SCHEDULE", traits: writes, action: "schedule pause"},
 	OpListSchedules:  {name: "LIST_SCHEDULES", traits: repeatable | lookup | listAnswer | aliasesFrame},
 
+	OpShowShards: {name: "SHOW_SHARDS", traits: repeatable},
+	OpSetShards:  {name: "SET_SHARDS", traits: writes | repeatable, action: "shard set"},
+
 	OpOpenWill: {name: "OPEN_WILL", traits: unthrottled},
 	OpWill:     {name: "WILL", traits: unthrottled},
 

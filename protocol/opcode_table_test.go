@@ -52,6 +52,7 @@ func TestRowsOfOpcodesAreConsistent(t *testing.T) {
 		OpCommitOffset, OpFail, OpFinish, OpRetryDead, OpDropDead, OpChangeOpen, OpBeginBackup, OpStep, OpSignal,
 		OpStateRules,
 		OpPutUniqueRules,
+		OpSetShards,
 	}
 	all := layouts(t)
 	for n := range 256 {

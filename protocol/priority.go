@@ -54,9 +54,11 @@ const (
 	SendNoPriorities      SendCause = 2 // it is high or low, and the topic has no priorities
 	SendPriorityWithQueue SendCause = 3 // it is high or low, and the request names a queue
 	SendQueueOfPriority   SendCause = 4 // the request names a queue of the high or low level
+	SendWrongShard        SendCause = 5 // its key belongs to another shard; see SendAnswer.Shards
 )
 
-// String describes the cause and its remedy. It returns "" for a cause that this version does not know.
+// String describes the cause and its remedy. It returns "" for SendWrongShard, whose remedy depends on the answer,
+// and for a cause that this version does not know.
 func (c SendCause) String() string {
 	switch c {
 	case SendUnknownPriority:

@@ -35,6 +35,7 @@ func bodies() []Body {
 		&ListHiddenAnswer{},
 		&DeclareTasksRequest{}, &ListTasksRequest{}, &ListTasksAnswer{},
 		&FailRequest{},
+		&ShowShardsAnswer{}, &SetShardsRequest{},
 		&ShowOutboxAnswer{}, &ListMembersAnswer{}, &ChangeClusterRequest{},
 		&ListSessionsRequest{}, &ListSessionsAnswer{}, &ListStalledAnswer{}, &FenceSessionRequest{}, &FenceSessionAnswer{},
 		&JoinTopicRequest{}, &JoinTopicAnswer{}, &GiveUpQueuesRequest{}, &PullRequest{}, &PullAnswer{}, &CommitOffsetRequest{}, &CommitOffsetAnswer{},
@@ -81,7 +82,7 @@ func randomise(rng *rand.Rand, v reflect.Value, name string) {
 	case reflect.String:
 		limit := MaxFieldBytes
 		switch name {
-		case "Topic", "Group", "Name":
+		case "Topic", "Group", "Name", "Names", "Shards":
 			limit = MaxWireNameBytes
 		case "Message":
 			limit = 4000

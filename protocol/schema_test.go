@@ -91,6 +91,7 @@ var featureNames = map[uint64]string{
 	FeatureHoldupReasons:   "HOLDUP_REASONS",
 	FeatureWills:           "WILLS",
 	FeatureShard:           "SHARD",
+	FeatureShardList:       "SHARD_LIST",
 	FeatureLeaving:         "LEAVING",
 	FeatureStandbys:        "STANDBYS",
 	FeatureSites:           "SITES",

@@ -118,8 +118,8 @@ func describe(b *strings.Builder, name string, v reflect.Value) {
 				field = ""
 			}
 			switch v.Interface().(type) {
-			case ListBacklogAnswer, ListOpenAnswer, ResetGroupAnswer, PopAnswer:
-				optional := []string{"members", "suspended", "memory holds", "disk holds", "reasons", "held up", "expiring", "awaited", "signals"}
+			case ListBacklogAnswer, ListOpenAnswer, ResetGroupAnswer, PopAnswer, SendAnswer:
+				optional := []string{"members", "suspended", "memory holds", "disk holds", "reasons", "held up", "expiring", "awaited", "signals", "shards"}
 				if slices.Contains(optional, field) && v.Field(i).IsZero() {
 					continue
 				}
@@ -685,6 +685,14 @@ func vectors() []vector {
 		answer("SET_FILTER", OpSetFilter, &SetFilterAnswer{Changed: true, Skipped: 4711, Waiting: 12, Has: 3, Shared: 2}),
 		request("STATE_RULES", OpStateRules, &GroupRequest{Name: "billing", Rules: GroupRules{Ordered: true}}),
 		answer("STATE_RULES", OpStateRules, nil),
+		request("SHOW_SHARDS", OpShowShards, nil),
+		answer("SHOW_SHARDS", OpShowShards, &ShowShardsAnswer{Name: "a", Names: []string{"a", "b"}}),
+		request("SET_SHARDS", OpSetShards, &SetShardsRequest{Force: true, Name: "a", Names: []string{"a", "b"}}),
+		answer("SET_SHARDS", OpSetShards, nil),
+		answer("SEND", OpSend, &SendAnswer{
+			Results:    []SendResult{{Status: Invalid, Queue: 1, Offset: uint64(SendWrongShard)}, {Offset: 7}},
+			Duplicates: []uint32{1}, Shards: []string{"a", "b"},
+		}).of("DUPLICATES").of("SHARD_LIST"),
 		request("SET_KEY_LIMIT", OpSetKeyLimit, &SetKeyLimitRequest{Running: 20, PerSecond: UnlimitedPerKey, Group: "billing", Key: "customer 7"}),
 		answer("SET_KEY_LIMIT", OpSetKeyLimit, nil),
 		request("LIST_KEYS", OpListKeys, &NameRequest{Name: "billing"}),

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"slices"
 	"strings"
 
 	"github.com/goccy/go-yaml"
@@ -133,6 +134,9 @@ func (a *app) apply(ctx context.Context, c *client.Client, m *manifest.Manifest,
 	}
 	if !dryRun {
 		err = plan.Apply(ctx)
+	}
+	if slices.ContainsFunc(plan.Changes, func(c manifest.Change) bool { return c.Kind == "schedule" }) {
+		a.noteShardedSchedules(ctx, c)
 	}
 	result := applyResult{dryRun, append([]manifest.Change{}, plan.Changes...), plan.Warnings}
 	return errors.Join(err, a.print(result, result.text))

@@ -87,7 +87,7 @@ func (f *brokerFlags) define(flags *pflag.FlagSet) {
 		"set a limit, such as sequences=64M; can be repeated. docs/reference/limits.md and 'leasemq stats' "+
 			"list the limits")
 	flags.StringVar(&f.shard, "shard", "",
-		"`NAME` of the shard that this broker or cluster serves; a sender that expects another shard refuses it (default: none)")
+		"`NAME` of the shard that this broker or cluster serves; a new shard stores no messages before 'leasemq shard set' (default: none)")
 	flags.BoolVar(&f.assumeOutbox, "assume-outbox", false,
 		"let a wait by unique key look for a job that has not been sent yet, even if no outbox relay has connected")
 	flags.StringVar(&f.firstUser.name, "first-user", "",

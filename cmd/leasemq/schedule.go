@@ -111,6 +111,7 @@ func (a *app) putSchedule(ctx context.Context, c *client.Client, s client.Schedu
 			result.Fields = manifest.ScheduleChanges(before.Schedule, s)
 		}
 	}
+	a.noteScheduleShard(ctx, c, &s)
 	return a.print(result, func(w io.Writer) {
 		next := nextTickText(r.Next, s.Zone)
 		if result.Paused {
@@ -425,7 +426,7 @@ func (a *app) changeSchedule(
 		if !s.Next.IsZero() {
 			result["next"], text = s.Next, text+"; "+nextTickText(s.Next, s.Zone)
 		}
-		if s.Problem != "" {
+		if !a.noteScheduleShard(ctx, c, &s.Schedule) && s.Problem != "" {
 			a.note("leasemq: schedule %s: %s", name, s.Problem)
 		}
 	}

@@ -99,8 +99,8 @@ command exits when the broker has confirmed every message. If a message is not c
 command stops reading and exits with an error.`,
 		PreRunE: func(c *cobra.Command, args []string) error {
 			f.formatGiven = c.Flags().Changed("format")
-			if c.Flags().Changed("shards") && (f.shards == "" || c.Flags().Changed("addr")) {
-				return usageError{errors.New("--shards needs a list such as a=host1:7650,b=host2:7650, and replaces --addr")}
+			if err := checkShardsFlag(c, f.shards); err != nil {
+				return usageError{err}
 			}
 			return f.check(args)
 		},
@@ -109,7 +109,7 @@ command stops reading and exits with an error.`,
 	flags := c.Flags()
 	flags.StringVar(&f.topic, "topic", "", "topic to send to")
 	flags.StringVar(&f.file, "file", "", "file to read; - or no value reads standard input")
-	flags.StringVar(&f.shards, "shards", "", "`LIST` of shards to send to instead of --addr, such as a=host1:7650,b=host2:7650")
+	flags.StringVar(&f.shards, "shards", "", shardsUsage)
 	flags.IntVar(&f.queue, "queue", -1, "queue to send to; -1 lets the broker choose")
 	flags.Var(&f.format, "format", "what counts as a message: a line, the whole input, a JSON object, or a CSV row")
 	flags.StringVar(&f.encoding, "encoding", "",

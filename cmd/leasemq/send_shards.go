@@ -5,9 +5,20 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/spf13/cobra"
+
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
+
+const shardsUsage = "`LIST` of shards to send to instead of --addr, such as a=host1:7650,b=host2:7650"
+
+func checkShardsFlag(c *cobra.Command, list string) error {
+	if c.Flags().Changed("shards") && (list == "" || c.Flags().Changed("addr")) {
+		return errors.New("--shards needs a list such as a=host1:7650,b=host2:7650, and replaces --addr")
+	}
+	return nil
+}
 
 // asyncProducer is a *client.Producer or a *client.ShardedProducer.
 type asyncProducer interface {
@@ -31,7 +42,7 @@ func (a *app) dialSendTarget(ctx context.Context, f *sendFlags) (*sendTarget, er
 		}
 		return &sendTarget{producer: c.Producer(o), clients: map[string]*client.Client{"": c}, advisor: c}, nil
 	}
-	shards, err := askingForPassword(ctx, a, func(ctx context.Context) (*client.Shards, error) { return a.dialShards(ctx, f.shards) })
+	shards, err := a.dialShards(ctx, "--shards", f.shards)
 	if err != nil {
 		return nil, err
 	}
@@ -48,14 +59,17 @@ func (a *app) dialSendTarget(ctx context.Context, f *sendFlags) (*sendTarget, er
 	return t, nil
 }
 
-func (a *app) dialShards(ctx context.Context, list string) (*client.Shards, error) {
+// dialShards connects to a list of shards. argument names the place of the list on the command line.
+func (a *app) dialShards(ctx context.Context, argument, list string) (*client.Shards, error) {
 	secured, err := a.tls()
 	if err != nil {
 		return nil, err
 	}
-	shards, err := client.DialShards(ctx, list, a.clientOptions(secured, a.clientInfo()))
+	shards, err := askingForPassword(ctx, a, func(ctx context.Context) (*client.Shards, error) {
+		return client.DialShards(ctx, list, a.clientOptions(secured, a.clientInfo()))
+	})
 	if _, isRefusal := errors.AsType[*client.StatusError](err); errors.Is(err, client.ErrInvalid) && !isRefusal {
-		return nil, usageError{fmt.Errorf("--shards: %w", err)}
+		return nil, usageError{fmt.Errorf("%s: %w", argument, err)}
 	}
 	return shards, err
 }

@@ -1,5 +1,6 @@
 // Command shards spreads the jobs of the topic "orders" over several brokers, runs them, and prints the rate. Its
-// argument lists the running brokers, which need the topic and the group "billing" of queues.yaml. See docs/shards.md.
+// argument lists the running brokers, which need the definitions of queues.yaml and the list of shards. See
+// docs/shards.md.
 //
 //	go run ./examples/shards a=127.0.0.1:7701,b=127.0.0.1:7702
 package main

@@ -21,6 +21,9 @@ func (st *State) Hash() Hash {
 	if st.site != nil {
 		h[5] ^= xxhash.Sum64(st.site.Append(nil))
 	}
+	if s := st.Shards(); s != nil {
+		h[5] ^= xxhash.Sum64(s.row())
+	}
 	h[0] ^= st.Schedules.hash()
 	h[2] ^= st.Steps.StateHash()
 	h[5] ^= uint64(st.Format()) ^ st.Backup.AtMs<<8

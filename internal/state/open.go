@@ -81,6 +81,20 @@ func (st *State) CheckKey(topicSlot uint32, key dedup.KeyHash, tagHash uint64, s
 	return KeyNew, dedup.Place{}
 }
 
+// TopicWithLiveKey returns a topic in which a send could now be a duplicate. It looks at every key that may be live.
+func (st *State) TopicWithLiveKey(stampMs int64, now Now) (topicSlot uint32, ok bool) {
+	for k := range st.Stored.MaybeLiveKeys(stampMs) {
+		slot := st.Topics.SlotOf(k.Topic)
+		if st.Topics.HoldsDeadLetters(slot) { // only the broker sends to it
+			continue
+		}
+		if v, _ := st.CheckKey(slot, k.Hash, k.TagHash, stampMs, func() Now { return now }); v == KeyTaken {
+			return slot, true
+		}
+	}
+	return 0, false
+}
+
 // outlastsWindow reports whether the unfinished job of an expired key may still hold it.
 func (st *State) outlastsWindow(topic uint32, m dedup.Holder, tagHash uint64) bool {
 	return m.Number != 0 || st.Topics.UniqueRuleOf(st.Topics.At(st.Topics.SlotOf(topic)), tagHash).ForMs == 0

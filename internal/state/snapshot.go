@@ -30,6 +30,7 @@ type View struct {
 	users    *access.Rules
 	assigned *assign.View
 
+	shards    *Shards
 	schedules *Schedules
 	steps     *steptable.View
 	former    *formerTopics
@@ -45,6 +46,7 @@ func (st *State) Freeze() *View {
 	}
 	v.format.Version, v.clocks, v.users = st.Format(), st.Clocks, st.Users.Rules()
 	v.assigned, v.backup, v.site = st.Assigned.Freeze(), st.Backup, st.site
+	v.shards = st.Shards()
 	v.schedules, v.steps, v.former = st.Schedules.Copy(), st.Steps.Freeze(), st.former.copy()
 	return v
 }
@@ -81,6 +83,11 @@ func (v *View) Rows(emit Emit) error {
 	}
 	if v.site != nil {
 		if err := emit(codec.RowSite, v.site.Append(nil)); err != nil {
+			return err
+		}
+	}
+	if v.shards != nil {
+		if err := emit(codec.RowShards, v.shards.row()); err != nil {
 			return err
 		}
 	}
@@ -167,6 +174,13 @@ func (l *Loader) loadRow(kind codec.RowKind, b []byte) error {
 		return l.st.site.Decode(b)
 	case codec.RowBackup:
 		return l.st.Backup.Decode(b)
+	case codec.RowShards:
+		var r codec.Shards
+		if err := r.Decode(b); err != nil {
+			return err
+		}
+		l.st.applyShards(&r)
+		return nil
 	case codec.RowTopic:
 		var r codec.TopicRow
 		if err := r.Decode(b); err != nil {

@@ -66,6 +66,7 @@ type State struct {
 	Delivered func(h *codec.Header, run *codec.FireRun, entries []codec.FireEntry) error
 
 	format      atomic.Uint32                    // see Format
+	shards      atomic.Pointer[Shards]           // see Shards
 	records     map[codec.Type]codec.StateRecord // one reusable value of each type to decode into
 	violations  uint64
 	OnViolation func(string)
@@ -164,6 +165,8 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 		st.setSite(r)
 	case *codec.Backup:
 		st.Backup = *r
+	case *codec.Shards:
+		st.applyShards(r)
 	case *codec.Topic:
 		st.applyTopic(h, r)
 	case *codec.TopicRules:

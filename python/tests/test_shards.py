@@ -20,7 +20,9 @@ VECTORS = json.loads((ROOT / "protocol/testdata/shards.json").read_text())
 @pytest.fixture
 def brokers():
     with ExitStack() as stack:
-        yield {name: stack.enter_context(Broker(flags=["--shard", name], timeout=PATIENCE)) for name in "abc"}
+        shards = {name: stack.enter_context(Broker(flags=["--shard", name], timeout=PATIENCE)) for name in "abc"}
+        shards["a"].run("shard", "set", listed(shards))
+        yield shards
 
 
 def listed(brokers):
@@ -62,6 +64,17 @@ def test_python_and_the_command_store_each_job_once(brokers):
     lines = "".join(json.dumps({k: getattr(m, k) for k in ("order_key", "key", "unique_key")}) + "\n" for m in messages)
     command = ["send", "--topic", "t", "--format", "jsonl", "-o", "json", "--shards", listed(brokers)]
     assert json.loads(brokers["a"].run(*command, input=lines))["duplicates"] == len(messages)
+
+
+def test_each_refused_message_names_its_shard(brokers):
+    with leasemq.Sender(brokers["a"].addr, timeout=PATIENCE) as sender:
+        sender.send("t", 1, unique_key=key_of("a"))
+        with pytest.raises(leasemq.BatchError) as batch:
+            sender.send_batch("t", [leasemq.Message(1, unique_key=key_of(name)) for name in "abc"])
+    duplicate, *refused = batch.value.results
+    assert duplicate.duplicate
+    for error, name in zip(refused, "bc", strict=True):
+        assert error.status == "INVALID" and f"the key belongs to shard {name};" in str(error)
 
 
 def test_swapped_addresses_store_nothing(brokers):

@@ -101,6 +101,10 @@ func describeAction(x *actionlog.Entry, code protocol.Opcode, asked any) {
 		} else if r.Cancel {
 			x.Details = "--cancel"
 		}
+	case *protocol.SetShardsRequest:
+		if x.Details = strings.Join(r.Names, ","); r.Force {
+			x.Details += " --force"
+		}
 	case *protocol.CreateTopicRequest:
 		x.Topic, x.Details = r.Name, topicOptions(r.Queues, r.UniqueKeyMs)
 	case *protocol.UpdateTopicRequest:

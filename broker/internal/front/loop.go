@@ -327,7 +327,7 @@ func (l *Loop) hello(c *conn, h protocol.Header, call request.Call, b []byte) {
 			a.Site = l.front.Site.Load()
 		}
 		if features&protocol.FeatureShard != 0 {
-			a.Shard = l.front.Options.Shard
+			a.Shard = l.front.ShardName()
 		}
 		o.Reply(&a)
 		if r.Connection != 0 {

@@ -231,6 +231,7 @@ func rights() map[protocol.Opcode]func(*leader.Request) request.Right {
 		protocol.OpReadLog:     follow,
 
 		protocol.OpChangeCluster: manageAll,
+		protocol.OpSetShards:     manageAll,
 	}
 }
 

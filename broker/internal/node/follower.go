@@ -137,7 +137,11 @@ func (f *follower) Format() uint32 { return f.Journal.Format() }
 
 // RaiseFormat implements quorum.Store.
 func (f *follower) RaiseFormat() (err error) {
-	f.Hold(func(tx *journal.Tx) { err = tx.RaiseFormat(codec.NewestFormat) })
+	f.Hold(func(tx *journal.Tx) {
+		if err = tx.RaiseFormat(codec.NewestFormat); err == nil {
+			err = f.beginShard(tx)
+		}
+	})
 	return err
 }
 

@@ -185,6 +185,11 @@ func (nd *Node) Start(first func()) error {
 	if err := nd.beginFormat(isNew); err != nil {
 		return err
 	}
+	var err error
+	nd.Hold(func(tx *journal.Tx) { err = nd.beginShard(tx) })
+	if err != nil {
+		return err
+	}
 	found, cutFile := nd.Log.Recovery(), journal.CutFile(nd.Options.Dir)
 	origin, err := os.ReadFile(cutFile)
 	cut := !errors.Is(err, fs.ErrNotExist)

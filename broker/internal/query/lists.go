@@ -250,3 +250,12 @@ func (qs *Queries) showRights(o *request.Request) {
 func (qs *Queries) showOutbox(o *request.Request) {
 	o.Reply(&protocol.ShowOutboxAnswer{MayHaveRelay: qs.OutboxRelays.MayExist(qs.Clock.Mono())})
 }
+
+// showShards answers SHOW_SHARDS.
+func (qs *Queries) showShards(o *request.Request) {
+	a := protocol.ShowShardsAnswer{Name: qs.ShardName()}
+	if s := qs.State.Shards(); s != nil {
+		a.AwaitsList, a.Names = s.AwaitsList(), s.Names
+	}
+	o.Reply(&a)
+}

@@ -96,6 +96,7 @@ func (qs *Queries) Handlers() map[protocol.Opcode]request.Handler {
 		protocol.OpShowKeyQueues:   request.Handle(qs.showKeyQueues),
 		protocol.OpShowRules:       request.Handle(qs.showRules),
 		protocol.OpShowRights:      request.HandleEmpty(qs.showRights),
+		protocol.OpShowShards:      request.HandleEmpty(qs.showShards),
 		protocol.OpShowOutbox:      request.HandleEmpty(qs.showOutbox),
 		protocol.OpListHidden:      alone(request.HandleEmpty(qs.listHidden)),
 		protocol.OpListFailures:    alone(request.HandleEmpty(qs.listFailures)),

@@ -44,13 +44,19 @@ func (qs *Queries) listSchedules(o *request.Request, r *protocol.ListSchedulesRe
 		})
 	}
 	qs.EntriesHandled += looked / node.LooksPerEntry
-	nowMs := qs.Clock.Wall().UnixMilli()
+	nowMs, shards := qs.Clock.Wall().UnixMilli(), qs.State.Shards()
 	o.Lookup(&qs.PeekWorkers, func() (protocol.Body, error) {
 		for i, s := range page {
 			if s.Paused {
 				continue
 			}
 			row := &a.Rows[i]
+			if !shards.Owns(s) {
+				if row.Problem = "the shard has no list of shards yet"; !shards.AwaitsList() {
+					row.Problem = "it ticks only on shard " + shards.OwnerOf(s)
+				}
+				continue
+			}
 			times, err := timetable.New(row.Cron, row.Zone, row.EveryMs)
 			if err != nil {
 				row.Problem = err.Error()

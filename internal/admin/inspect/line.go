@@ -429,6 +429,11 @@ func (d *describer) others(l *Line, rec codec.StateRecord) {
 		fmt.Fprintf(&t, "number %d, successor %d, final position %d, %d standbys", r.Number, r.Successor, r.Final, len(r.Standbys))
 	case *codec.Backup:
 		fmt.Fprintf(&t, "completed at %s", time.UnixMilli(int64(r.AtMs)).UTC().Format(time.RFC3339))
+	case *codec.Shards:
+		fmt.Fprintf(&t, "shard %q of %d:", r.Name, len(r.Members))
+		for _, m := range r.Members {
+			fmt.Fprintf(&t, " %q", m.Name)
+		}
 	case *codec.Format:
 		fmt.Fprintf(&t, "version %d", r.Version)
 	case *codec.ScheduleControl:

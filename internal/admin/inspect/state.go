@@ -19,6 +19,7 @@ var typeNames = map[codec.Type]string{
 	codec.TypeAttempts: "ATTEMPTS", codec.TypeHistory: "HISTORY", codec.TypeCheckpoint: "CHECKPOINT", codec.TypeRetry: "RETRY", codec.TypeDiscard: "DISCARD", codec.TypePublished: "PUBLISHED",
 	codec.TypeTracedAttempts: "TRACED_ATTEMPTS", codec.TypeTracedHistory: "TRACED_HISTORY",
 	codec.TypeSessionStart: "SESSION_START", codec.TypeSessionEnd: "SESSION_END", codec.TypeUser: "USER", codec.TypeSessionOwner: "SESSION_OWNER",
+	codec.TypeShards:      "SHARDS",
 	codec.TypeStatedRules: "STATED_RULES", codec.TypeUniqueRule: "UNIQUE_RULE",
 	codec.TypeRetryNow: "RETRY_NOW", codec.TypeResult: "RESULT", codec.TypeAnswered: "ANSWERED",
 	codec.TypeTooLate: "TOO_LATE", codec.TypeTimedResult: "TIMED_RESULT", codec.TypeResultCopy: "RESULT_COPY",

@@ -13,6 +13,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -204,5 +205,39 @@ func TestJobsWithoutAGroupAreKeptDuringAnUpgrade(t *testing.T) {
 		}
 		s.eventually("the broadcast is noted", time.Minute, func() bool { return noteBroadcast() == nil })
 		s.wantFormat(codec.NewestFormat)
+	})
+}
+
+func TestAListOfShardsWaitsForTheNewFormatAndReachesAllNodes(t *testing.T) {
+	t.Parallel()
+	prepare := func(c *cluster) {
+		inUpgrade(c)
+		c.options.Shard = "a"
+	}
+	tell(t, prepare, func(t *testing.T, s *story) {
+		s.leadWith(s.nodes[0])
+		send := func() error {
+			_, err := s.Producer(client.ProducerOptions{Create: true}).Send(s.ctx, &client.Message{Topic: "jobs", Key: "k"})
+			return err
+		}
+		leave := func() error {
+			return plumbing.SetShards(s.ctx, s.Client, &protocol.SetShardsRequest{Name: "a", Names: []string{"b"}})
+		}
+		if err := leave(); !errors.Is(err, client.ErrUnsupported) {
+			t.Errorf("in the previous format, a list gets %v", err)
+		}
+		must(t, send())
+		s.wantFormat(previousFormat)
+
+		s.net.pretendOld()
+		s.eventually("the format is raised", time.Minute, func() bool {
+			return plumbing.SetShards(s.ctx, s.Client, &protocol.SetShardsRequest{DryRun: true, Name: "a", Names: []string{"a"}}) == nil
+		})
+		must(t, send())
+		must(t, leave())
+		s.leadWith(s.nodes[1])
+		if err := send(); !errors.Is(err, client.ErrWrongShard) {
+			t.Errorf("the next leader answers a key of another shard with %v", err)
+		}
 	})
 }

@@ -18,7 +18,7 @@ import (
 // These properties carry the fields that a leasemq message has no place for. RocketMQ clients do not see them.
 const (
 	ownPrefix           = "leasemq-rmq-"
-	propertyBorn        = ownPrefix + "born"        // milliseconds since 1970, a space, and the sender's host
+	propertyBorn        = codec.PropertyGatewayBorn // milliseconds since 1970, a space, and the sender's host
 	propertyKeys        = ownPrefix + "keys"        // a JSON array, if Message.Key cannot hold them
 	propertyDeliverAt   = ownPrefix + "deliver-at"  // milliseconds since 1970
 	propertyTrace       = ownPrefix + "trace"       // the trace context

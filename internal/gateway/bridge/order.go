@@ -9,11 +9,12 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 )
 
 const (
-	queueKeyPrefix = "rocketmq-queue-"
+	queueKeyPrefix = codec.GatewayQueuePrefix
 
 	// queuesTTL is how long the gateway uses a topic's number of queues. That number changes only if the topic is
 	// deleted and created again.

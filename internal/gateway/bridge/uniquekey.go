@@ -12,7 +12,7 @@ import (
 
 // A client's message id consists of a MAC address, a process id, a second and a counter, so threads and containers can
 // produce the same ids. The unique key of a message is therefore its id, keySeparator, and a digest of the message and
-// its sender. "leasemq message show" relies on this form to find a message by its id.
+// its sender. "leasemq message show" relies on this form to find a message by its id, and a shard to accept it.
 
 const (
 	keySeparator   = "#"

@@ -2,6 +2,7 @@ package dedup
 
 import (
 	"fmt"
+	"iter"
 
 	"github.com/leasemq/leasemq/codec"
 )
@@ -37,6 +38,39 @@ func (t *Table) Find(topic uint32, h KeyHash, e *Entry) bool {
 	k := t.keys.At(i)
 	*e = Entry{Sent: k.place(), Holder: k.holder(t.jobs), Job: t.jobAt(i), Counts: !k.isKept() || k.isTaken}
 	return true
+}
+
+// TopicKey is a unique key of a topic. TagHash is that of its job, or 0 if that is unknown.
+type TopicKey struct {
+	Topic   uint32
+	Hash    KeyHash
+	TagHash uint64
+}
+
+// MaybeLiveKeys yields the keys that have not expired at wallMs, and those that a job may hold beyond their window.
+func (t *Table) MaybeLiveKeys(wallMs int64) iter.Seq[TopicKey] {
+	return func(yield func(TopicKey) bool) {
+		lists := []list{t.kept.list}
+		for _, slot := range t.byTopic {
+			for _, l := range t.topics.At(slot).lists {
+				if l.tail != 0 {
+					lists = append(lists, l)
+				}
+			}
+		}
+		for _, l := range lists {
+			for i := l.tail; i != 0; i = t.keys.At(i).prev { // the newest key is the most likely to be live
+				k := t.keys.At(i)
+				topic, tagHash := t.topics.At(k.topic), t.jobAt(i).TagHash
+				if topic.dropped || wallMs >= k.expiresMs && !t.kept.outlasts(topic.id, k.holder(t.jobs), tagHash) {
+					continue
+				}
+				if !yield(TopicKey{topic.id, k.hash, tagHash}) {
+					return
+				}
+			}
+		}
+	}
 }
 
 // markTaken marks key i, which is kept.

@@ -70,3 +70,14 @@ func OwnRights(ctx context.Context, c *client.Client) ([]protocol.UserRight, err
 	err := clienthook.Of(c).Call(ctx, protocol.OpShowRights, nil, nil, &answer)
 	return answer.Rights, err
 }
+
+// ShowShards returns the name of the broker's shard, and its list of shards.
+func ShowShards(ctx context.Context, c *client.Client) (a protocol.ShowShardsAnswer, err error) {
+	err = clienthook.Of(c).Call(ctx, protocol.OpShowShards, nil, nil, &a)
+	return a, err
+}
+
+// SetShards stores the name of one shard and the list of all shards. Package shardlist changes all of them safely.
+func SetShards(ctx context.Context, c *client.Client, r *protocol.SetShardsRequest) error {
+	return clienthook.Of(c).Call(ctx, protocol.OpSetShards, r.Validate(), r, nil)
+}

@@ -47,7 +47,9 @@ func (x *exchange) sendBatch() error {
 			answer.Results[i].sent = sentOf(&results[i])
 		}
 	}
-	differs := func(r lineResult) bool { return r.Error.Code != answer.Results[0].Error.Code }
+	differs := func(r lineResult) bool {
+		return r.Error.Code != answer.Results[0].Error.Code || r.Error.Shard != answer.Results[0].Error.Shard
+	}
 	if answer.Failed == len(results) && !slices.ContainsFunc(answer.Results, differs) {
 		return results[0].Err
 	}

@@ -19,6 +19,7 @@ type apiError struct {
 	Message string `json:"message"`
 	Stored  string `json:"stored,omitempty"` // "no" or "unknown"; only for sends
 	ID      string `json:"id,omitempty"`     // the first job; only for key_reused
+	Shard   string `json:"shard,omitempty"`  // the shard of the key; only for wrong_shard
 
 	status      int
 	retryAfterS uint64
@@ -116,6 +117,9 @@ func (x *exchange) classify(err error) apiError {
 	text := strings.TrimPrefix(err.Error(), "leasemq: ")
 	if refused && refusal.Message != "" {
 		text = refusal.Message
+	}
+	if refused && refusal.RightShard != "" {
+		return apiError{Code: "wrong_shard", Message: text, Shard: refusal.RightShard, status: http.StatusBadRequest}
 	}
 	for _, known := range clientErrors {
 		if errors.Is(err, known.err) {

@@ -818,7 +818,9 @@ components:
 
   responses:
     Invalid:
-      description: The request is invalid (`invalid`), or its group has assigned queues (`assigned_group`).
+      description: |
+        The request is invalid (`invalid`), its group has assigned queues (`assigned_group`), or its key belongs to the
+        shard in the field `shard` (`wrong_shard`).
       content:
         application/json:
           schema: {$ref: "#/components/schemas/Error"}
@@ -942,6 +944,7 @@ components:
           description: Whether the message was stored. Every error of a send has this field.
           enum: ["no", unknown]
         id: {type: string, description: "The job that has the key, for `key_reused`."}
+        shard: {type: string, description: "The shard that the key belongs to, for `wrong_shard`."}
 
     Sent:
       type: object

@@ -40,6 +40,8 @@ type Schedules struct {
 // plan caches the next tick of a schedule.
 type plan struct {
 	of     *state.Schedule // the version of the schedule that the plan was made for
+	shards *state.Shards   // the list of shards that it was made for
+	isOwn  bool            // this shard sends the ticks
 	times  *timetable.Timetable
 	nextMs int64
 	err    error // why there is no next tick
@@ -73,7 +75,8 @@ const busyPause = 20 * time.Millisecond
 // second of the wall clock, where all ticks lie, so a clock that jumps is noticed within a second.
 func (sc *Schedules) Pass(run background.Run) time.Duration {
 	all := new(state.Schedules)
-	sc.Hold(func(*journal.Tx) { all = sc.State.Schedules.Copy() })
+	var shards *state.Shards
+	sc.Hold(func(*journal.Tx) { all, shards = sc.State.Schedules.Copy(), sc.State.Shards() })
 	maps.DeleteFunc(sc.plans, func(name string, _ *plan) bool { return all.Named(name) == nil })
 	nowMs, overdueMs := sc.Clock.Wall().UnixMilli(), int64(0)
 	for name, s := range all.After("") {
@@ -83,8 +86,8 @@ func (sc *Schedules) Pass(run background.Run) time.Duration {
 		if s.Paused { // it is not dropped either, so that a rollback finds it paused
 			continue
 		}
-		p := sc.planFor(name, s)
-		if sc.dropUndeclared(name, p) {
+		p := sc.planFor(name, s, shards)
+		if sc.dropUndeclared(name, p) || !p.isOwn {
 			continue
 		}
 		var err error
@@ -116,13 +119,13 @@ func (sc *Schedules) Pass(run background.Run) time.Duration {
 	return min(max(nextSecond.Sub(sc.Clock.Wall()), 0), time.Second)
 }
 
-func (sc *Schedules) planFor(name string, s *state.Schedule) *plan {
+func (sc *Schedules) planFor(name string, s *state.Schedule, shards *state.Shards) *plan {
 	p := sc.plans[name]
-	if p != nil && p.of == s {
+	if p != nil && p.of == s && p.shards == shards {
 		return p
 	}
 	before := cmp.Or(p, new(plan)) // each tick makes a new version of the schedule
-	p = &plan{of: s, program: codec.Program(s.Message), dropAtMs: before.dropAtMs}
+	p = &plan{of: s, shards: shards, isOwn: shards.Owns(s), program: codec.Program(s.Message), dropAtMs: before.dropAtMs}
 	if p.times, p.err = timetable.New(string(s.Cron), string(s.Zone), s.EveryMs); p.err == nil {
 		if p.nextMs = p.times.Next(s.AfterMs()); p.nextMs == 0 {
 			p.err = errors.New("it has no further tick")
@@ -144,7 +147,7 @@ func (sc *Schedules) tick(name string, p *plan, nowMs int64) error {
 	rec.TickMs, rec.Missed = tickMs, rec.Missed+missed
 	previous, replaced := sc.previousJob(s, m), false
 	sc.Hold(func(*journal.Tx) {
-		if replaced = sc.State.Schedules.Named(name) != s; !replaced {
+		if replaced = sc.State.Schedules.Named(name) != s || sc.State.Shards() != p.shards; !replaced {
 			err = sc.appendTick(s, &rec, m, previous)
 		}
 	})

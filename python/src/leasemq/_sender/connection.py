@@ -24,6 +24,7 @@ _FEATURES = (
     | wire.FEATURE_LOGIN
     | wire.FEATURE_DUPLICATES
     | wire.FEATURE_SHARD
+    | wire.FEATURE_SHARD_LIST
     | wire.FEATURE_CLUSTER
     | wire.FEATURE_RELAYED
     | wire.FEATURE_ENDINGS

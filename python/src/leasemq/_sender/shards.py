@@ -1,4 +1,4 @@
-"""Routes the messages of a Sender to shards, and searches the shards for a job. client/shards.go has the same rules."""
+"""Routes the messages of a Sender to shards, and searches the shards for a job. Go has the same rules."""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ PEEK, FIND_MESSAGE, SHOW_ATTEMPTS, PEEK_DELAYED = 14, 17, 19, 114
 FLAG_ANSWER, FLAG_PUSH, FLAG_CREATE = 1, 2, 4
 END_WAIT, FEATURE_WAIT_DETAILS = 116, 1 << 59
 FEATURE_REFUSAL, FEATURE_LOGIN, FEATURE_CLUSTER, FEATURE_DUPLICATES = 1 << 4, 1 << 11, 1 << 24, 1 << 38
-FEATURE_SHARD = 1 << 17
+FEATURE_SHARD, FEATURE_SHARD_LIST = 1 << 17, 1 << 48
 FEATURE_ENDINGS, FEATURE_PRIORITIES, FEATURE_SUPERSEDE, FEATURE_ANSWERED = 1 << 42, 1 << 44, 1 << 47, 1 << 58
 FEATURE_RELAYED, FEATURE_HISTORIES, FEATURE_TASKS = 1 << 25, 1 << 52, 1 << 62
 FEATURE_MEMORY_HOLD, FEATURE_HOLDUP_REASONS = 1 << 49, 1 << 50
@@ -95,6 +95,7 @@ _CAUSES = {
     2: "the topic has no priorities: turn them on with leasemq topic update TOPIC --priorities, or with topic create"
     " for a new topic",
 }
+_WRONG_SHARD = 5  # a cause, with which the queue is an index in the list of shards
 # The broker reads these properties only at the front, and in this order.
 _OWN_PROPERTIES = ("leasemq-start-within-ms", "leasemq-invisible-ms", "leasemq-priority")
 
@@ -293,17 +294,37 @@ def parse_send(body: bytes, count: int) -> list[Sent | StatusError]:
         raise ProtocolError(f"the answer does not have {count} results")
     refusal_end = end + 1 + (body[end] if len(body) > end else 0)
     duplicates: set[int] = set()
+    shards: list[str] = []
     if len(body) > refusal_end:
         (length,) = _unpack("<I", body[refusal_end:])
         duplicates.update(_unpack(f"<4x{min(length, count)}I", body[refusal_end:]))
+        shards = _parse_names(body[refusal_end + 4 + 4 * length :])
     refusal = body[end + 1 : refusal_end].decode(errors="replace")
     reasons = _REASONS | {Status.LIMIT_EXCEEDED: refusal, Status.UNSUPPORTED: refusal}
     return [
-        StatusError(Status(status), (status == Status.INVALID and _CAUSES.get(offset)) or reasons.get(status, ""))
+        StatusError(
+            Status(status), (status == Status.INVALID and _cause(offset, queue, shards)) or reasons.get(status, "")
+        )
         if status
         else Sent(f"{epoch:08x}-{position:016x}", queue, offset, i in duplicates)
         for i, (status, queue, offset, epoch, position) in enumerate(_SEND_RESULT.iter_unpack(body[4:end]))
     ]
+
+
+def _parse_names(names: bytes) -> list[str]:
+    """Parses a list of short strings that ends a body, and may be absent."""
+    parsed, at = [], 4
+    while at < len(names):
+        parsed.append(names[at + 1 : at + 1 + names[at]].decode(errors="replace"))
+        at += 1 + names[at]
+    return parsed
+
+
+def _cause(cause: int, queue: int, shards: list[str]) -> str | None:
+    if cause != _WRONG_SHARD or queue >= len(shards):
+        return _CAUSES.get(cause)
+    names = ",".join(shards)
+    return f"wrong shard: the key belongs to shard {shards[queue]}; send it there, or route over the shards {names}"
 
 
 def text_field(name: str, value: str, limit: int) -> bytes:

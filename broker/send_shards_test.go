@@ -1,0 +1,173 @@
+package broker
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+var twoShards = []string{"a", "b"}
+
+func (c *conn) setShards(name string, names ...string) {
+	c.r.t.Helper()
+	c.ok(protocol.OpSetShards, 0, &protocol.SetShardsRequest{Name: name, Names: names}, nil)
+}
+
+// keyOfShard returns a key with a prefix that belongs to one of twoShards.
+func keyOfShard(name, prefix string) string {
+	for n := 0; ; n++ {
+		if key := fmt.Sprint(prefix, n); twoShards[protocol.ShardOfKey(twoShards, key)] == name {
+			return key
+		}
+	}
+}
+
+func TestAShardRefusesOnlyTheKeysOfOtherShards(t *testing.T) {
+	r := newRig(t, nil)
+	r.dial().setShards("a", twoShards...)
+	own, other := keyOfShard("a", ""), keyOfShard("b", "")
+	with := func(name, value string) []codec.Property { return []codec.Property{{Name: name, Value: value}} }
+	accepted := []codec.Message{
+		{}, {Key: own}, {OrderKey: own, Key: other, UniqueKey: other}, replacing(own, time.Hour, ""),
+		{OrderKey: other, UniqueKey: codec.RetryKeyPrefix + "7"},
+		{OrderKey: keyOfShard("b", codec.GatewayQueuePrefix)},
+		{UniqueKey: keyOfShard("b", "id#"), Properties: with(codec.PropertyGatewayBorn, "1 host")},
+		{Key: other, Properties: with(codec.PropertyGeneratedKey, other)},
+	}
+	token := keyOfShard("b", "unique")
+	refused := []codec.Message{
+		{OrderKey: other, Key: own}, {Key: other, UniqueKey: "any"}, {UniqueKey: token}, replacing(token, time.Hour, ""),
+		{Key: other, Delayed: true, DeliverAt: 1000},
+		{UniqueKey: keyOfShard("b", "order#")},
+		{Key: other, UniqueKey: "another-id#1", Properties: with(codec.PropertyGatewayBorn, "1 host")},
+		{Key: other, Properties: with(codec.PropertyGeneratedKey, "the key of another message")},
+	}
+	wrongShard := protocol.SendResult{Status: protocol.Invalid, Queue: 1, Offset: uint64(protocol.SendWrongShard)}
+	r.again(func(what string) {
+		a := r.dial().refusedSend("jobs", slices.Concat(accepted, refused)...)
+		for i, got := range a.Results {
+			if i < len(accepted) && got.Status != protocol.OK || i >= len(accepted) && got != wrongShard {
+				t.Errorf("%s, message %d gets %+v", what, i, got)
+			}
+		}
+		if !slices.Equal(a.Shards, twoShards) {
+			t.Errorf("%s, the answer names the shards %q", what, a.Shards)
+		}
+	})
+
+	run := r.dialled().send("jobs", codec.Message{Key: own}, codec.Message{Key: other}, codec.Message{Key: own})
+	if run[0].Status != protocol.OK || run[1] != wrongShard || run[2].Offset != run[0].Offset+1 {
+		t.Errorf("a run with one key of another shard gets %+v", run)
+	}
+	if r.dialled().send("new", refused...); r.e.node.State.Topics.Count() != 1 {
+		t.Error("a send that has stored nothing has created its topic")
+	}
+	old := r.dial()
+	old.hello(protocol.Features &^ protocol.FeatureShardList)
+	a := old.refusedSend("jobs", accepted[0], refused[0])
+	if a.Results[1].Status != protocol.Unsupported || !strings.Contains(a.Refusal, "belongs to shard b") || len(a.Shards) > 0 {
+		t.Errorf("a client of 0.10 gets %+v", a)
+	}
+}
+
+func TestARepeatedSendIsConfirmedAfterItsKeyHasMoved(t *testing.T) {
+	r := newRig(t, nil)
+	c, m := r.dialled(), fromProducer(7, 1, "job")
+	m.Key = keyOfShard("b", "")
+	first := c.send("jobs", m)[0]
+	c.setShards("a", twoShards...)
+	if again := c.send("jobs", m)[0]; again != first {
+		t.Errorf("the repetition gets %+v, want %+v", again, first)
+	}
+}
+
+func TestOnlyANewShardWaitsForItsList(t *testing.T) {
+	job := &protocol.SendRequest{Topic: "jobs", Queue: protocol.AnyQueue, Messages: [][]byte{encoded(t, "job")}}
+	r := newScheduleRig(t, func(o *Options) { o.Shard = "a" })
+	r.again(func(string) { r.dial().wantRefusal(protocol.OpSend, job, protocol.Unsupported, "leasemq shard set") })
+	r.advance(2 * time.Second)
+	r.wantTicks()
+	r.dial().wantRefusal(protocol.OpSetShards, &protocol.SetShardsRequest{Name: "b", Names: twoShards}, protocol.Invalid, `is shard "a"`)
+	r.dial().setShards("a", "a")
+	r.dial().wantStored("with a list", "jobs", codec.Message{Key: "any"})
+
+	r.commit()
+	r.e.Abort()
+	renamed := r.o
+	renamed.Shard = "b"
+	if _, err := Open(renamed); err == nil || !strings.Contains(err.Error(), `belongs to shard "a"`) {
+		t.Errorf("a start under another name: %v", err)
+	}
+	r.open()
+
+	upgraded := newScheduleRig(t, nil)
+	upgraded.o.Shard = "a"
+	upgraded.restart()
+	upgraded.dial().wantStored("on a shard of 0.10", "jobs", codec.Message{Key: keyOfShard("b", "")})
+	upgraded.advance(time.Second)
+	upgraded.wantTicks(1)
+}
+
+func TestAScheduleTicksOnlyWhileItsShardOwnsIt(t *testing.T) {
+	r := newScheduleRig(t, nil)
+	owner := protocol.ShardOfKey(twoShards, r.s.Name)
+	name := twoShards[1-owner]
+	r.advance(time.Second)
+	r.dial().setShards(name, twoShards...)
+	r.again(func(string) { r.advance(time.Second) })
+	if got := r.dial().schedules()[0].Problem; got != "it ticks only on shard "+twoShards[owner] {
+		t.Errorf("the list says %q", got)
+	}
+	r.dial().setShards(name, name)
+	r.again(func(string) { r.advance(time.Second) })
+	r.wantTicks(1, 5, 6, 7)
+	r.wantCounts(4, 0, 0)
+}
+
+func TestAShardKeepsKeysThatAreInUse(t *testing.T) {
+	grow := &protocol.SetShardsRequest{DryRun: true, Name: "a", Names: twoShards}
+	t.Run("open jobs", func(t *testing.T) {
+		r := newRig(t, nil)
+		c, session := r.keyed(protocol.GroupRules{Ordered: true})
+		c.setShards("a", "a")
+		wantRefusal := func() { c.wantRefusal(protocol.OpSetShards, grow, protocol.Invalid, "open jobs of group g") }
+		c.take(session, 1)
+		c.sendKeys("k", "k")
+		for range 2 {
+			wantRefusal()
+			_, receipts := c.take(session, 2)
+			wantRefusal()
+			c.ack(session, receipts...)
+		}
+		c.ok(protocol.OpSetShards, 0, grow, nil)
+		c.send("jobs", after(time.Hour, "delayed"))
+		wantRefusal()
+		c.ok(protocol.OpSetShards, 0, &protocol.SetShardsRequest{Force: true, Name: "a", Names: []string{"a", "b", "c"}}, nil)
+		c.setShards("a", twoShards...) // it only gains keys
+	})
+	t.Run("a key within its window", func(t *testing.T) {
+		r := newRig(t, nil)
+		c := r.dial()
+		c.send("jobs", keyed("k", ""))
+		c.wantRefusal(protocol.OpSetShards, grow, protocol.Invalid, "topic jobs has live unique keys")
+		r.clock.add(protocol.DefaultUniqueKeyMs*time.Millisecond + time.Second)
+		r.e.Tick()
+		c.ok(protocol.OpSetShards, 0, grow, nil)
+	})
+	t.Run("a key until its job ends", func(t *testing.T) {
+		r := newRig(t, nil)
+		c, session := r.keyed(protocol.GroupRules{})
+		c.ok(protocol.OpPutTopic, 0, putUniqueUntil("jobs", protocol.UniqueUntilEnded), nil)
+		c.send("jobs", keyed("k", ""))
+		r.commit()
+		_, receipts := c.take(session, 1)
+		c.wantRefusal(protocol.OpSetShards, grow, protocol.Invalid, "live unique keys")
+		c.ack(session, receipts...)
+		c.ok(protocol.OpSetShards, 0, grow, nil)
+	})
+}

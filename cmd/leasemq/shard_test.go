@@ -1,0 +1,134 @@
+package main
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/internal/testing/testdir"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// shardSet has brokers by their names, each of which is one letter.
+type shardSet map[string]*simulatedBroker
+
+func (s shardSet) list(names string) string {
+	var entries []string
+	for name := range strings.SplitSeq(names, "") {
+		entries = append(entries, name+"="+s[name].Addr)
+	}
+	return strings.Join(entries, ",")
+}
+
+func (s shardSet) ticks(t *testing.T) (sent uint64) {
+	for _, b := range s {
+		schedules, err := dial(t, b).Schedules(within(t), "")
+		noError(t, err)
+		sent += schedules[0].Sent
+	}
+	return sent
+}
+
+// wantEachTickOnce lets a schedule of one minute tick three times.
+func (s shardSet) wantEachTickOnce(t *testing.T) {
+	t.Helper()
+	before := s.ticks(t)
+	time.Sleep(3 * time.Minute)
+	if got := s.ticks(t) - before; got != 3 {
+		t.Errorf("the shards have sent %d ticks in three minutes", got)
+	}
+}
+
+// keyOn returns a key that belongs to the shard owner among names.
+func keyOn(owner, names string) string {
+	list := strings.Split(names, "")
+	for n := 0; ; n++ {
+		if key := fmt.Sprint("k", n); list[protocol.ShardOfKey(list, key)] == owner {
+			return key
+		}
+	}
+}
+
+func TestAddAndRemoveAShard(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		time.Sleep(time.Second) // away from the ticks
+		s, moving := shardSet{}, keyOn("d", "abcd")
+		put := "schedule put " + moving + " --topic ticks --every 1m"
+		for _, name := range []string{"a", "b", "c"} {
+			s[name] = newBroker(t, "--shard", name)
+			commandLine(t, s[name], put)
+		}
+		send := func(names string) []string {
+			return []string{"send", "--shards", s.list(names), "--topic", "orders", "--unique-key", moving, "job"}
+		}
+		fails(t, exitError, "until 'leasemq shard set'", send("abc")...)
+		wantAll(t, succeeds(t, "", "shard", "set", s.list("abc")).stdout, "stored the list a,b,c on a, b, c")
+		wantAll(t, succeeds(t, "", "shard", "set", s.list("abc")).stdout, "already has")
+		succeeds(t, "", send("abc")...)
+
+		s["d"] = newBroker(t, "--shard", "d")
+		grow := []string{"shard", "set", s.list("abcd")}
+		fails(t, exitError, "would move to shard d, which lacks it", grow...)
+		commandLine(t, s["d"], put)
+		s.wantEachTickOnce(t)
+		fails(t, exitError, "topic orders has live unique keys", grow...)
+		time.Sleep(10 * time.Minute)
+		commandLine(t, s["d"], "schedule pause "+moving)
+		fails(t, exitError, "is paused on only one of them", grow...)
+		commandLine(t, s["d"], "schedule resume "+moving)
+		succeeds(t, "", append(grow, "--dry-run")...)
+		wantAll(t, commandLine(t, s["d"], "shard show").stdout, "stores no messages")
+		wantAll(t, succeeds(t, "", grow...).stdout, "on a, b, c, d")
+		s.wantEachTickOnce(t)
+		wantAll(t, commandLine(t, s["a"], put).stderr, "ticks only on shard d")
+		fails(t, exitError, "the key belongs to shard d", send("abc")...)
+		succeeds(t, "", send("abcd")...)
+
+		shrink := []string{"shard", "set", s.list("abc")}
+		fails(t, exitError, "shard d would keep its keys", shrink...)
+		shrink = append(shrink, "--leaving", s.list("d"))
+		fails(t, exitError, "shard d: topic orders has live unique keys", shrink...)
+		wantAll(t, succeeds(t, "", append(shrink, "--force")...).stdout, "on d, a, b, c")
+		s.wantEachTickOnce(t)
+		wantAll(t, succeeds(t, "", send("abcd")...).stderr, "a duplicate")
+		fails(t, exitError, "wrong shard", append(send("abcd"), "--unique-key", "new", "--key", moving)...)
+	})
+}
+
+func TestUpgradedShardsGetTheirListUnderLoad(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		time.Sleep(time.Second)
+		s := shardSet{"a": startWithDead(t, 1), "b": startWithDead(t, 1)} // both with the key k
+		put := "schedule put " + keyOn("b", "ab") + " --topic ticks --every 1m"
+		commandLine(t, s["a"], put)
+		for name, b := range s {
+			commandLine(t, b, "send --topic orders --unique-key live job")
+			b.stop()
+			b.options.Shard = name
+			b.start()
+			wantAll(t, commandLine(t, b, "shard show").stdout, "checks no keys")
+		}
+		fails(t, exitError, "would move to shard b, which lacks it", "shard", "set", s.list("ab"))
+		commandLine(t, s["b"], put)
+		s["c"] = newBroker(t)
+		fails(t, exitError, "live unique keys", "shard", "set", s.list("abc"))
+		delete(s, "c")
+		succeeds(t, "", "shard", "set", s.list("ab"))
+		s.wantEachTickOnce(t)
+		for _, b := range s {
+			commandLine(t, b, "topic create repairs")
+			wantAll(t, commandLine(t, b, "dlq retry --group billing --key k --to repairs").stdout, "1 of 1")
+		}
+
+		backup, restored := filepath.Join(testdir.New(t), "backup"), filepath.Join(testdir.New(t), "data")
+		at(t, s["a"], "", "backup", backup)
+		s["a"].stop()
+		succeeds(t, "", "restore", backup, "--data", restored)
+		b := s["a"]
+		b.options.Dir, b.options.Shard = restored, ""
+		b.start()
+		fails(t, exitError, "the key belongs to shard b", "send", "--addr", b.Addr, "--topic", "orders", "--key", keyOn("b", "ab"), "job")
+	})
+}

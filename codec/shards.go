@@ -1,0 +1,82 @@
+package codec
+
+import (
+	"bytes"
+	"encoding/binary"
+)
+
+// ShardsFormat is the first format version that has a list of shards.
+const ShardsFormat = 14
+
+// TypeShards replaces the name of the shard and the list of all shards.
+const TypeShards Type = 122
+
+// RowShards is the newest Shards. It precedes the rows of schedules.
+const RowShards RowKind = 122
+
+// Shards says which shard a log belongs to.
+type Shards struct {
+	// SinceMs is the wall-clock time, in ms since 1970, from which the shard sends the ticks of the schedules that it gains.
+	SinceMs int64
+	Name    []byte
+	Members []ShardMember // sorted; empty while a new shard waits for its list
+}
+
+// ShardMember is an entry in the list of shards.
+type ShardMember struct {
+	Name []byte
+}
+
+// Type returns TypeShards.
+func (*Shards) Type() Type { return TypeShards }
+
+// Append appends the payload to dst.
+func (r *Shards) Append(dst []byte) []byte {
+	dst = appendShort(le.AppendUint64(dst, uint64(r.SinceMs)), r.Name)
+	dst = le.AppendUint32(dst, uint32(len(r.Members)))
+	for _, m := range r.Members {
+		dst = appendShort(dst, m.Name)
+	}
+	return dst
+}
+
+// Decode reads a payload. It fails if the payload has the wrong length.
+func (r *Shards) Decode(b []byte) error {
+	f := fields{b: b}
+	r.SinceMs, r.Name, r.Members = f.i64(), f.short(), r.Members[:0]
+	for range f.count(1) {
+		r.Members = append(r.Members, ShardMember{f.short()})
+	}
+	return f.end()
+}
+
+// These marks identify the keys that leasemq makes up. No sender routes by them, so every shard accepts them.
+const (
+	// PropertyGeneratedKey names a property that repeats the routing key of its message. The value ties it to that key, in
+	// case a handler passes the properties on.
+	PropertyGeneratedKey = "leasemq-generated-key"
+	// PropertyGatewayBorn names a property that the gateway adds to every message.
+	PropertyGatewayBorn = "leasemq-rmq-born"
+	// GatewayQueuePrefix begins the order key that stands for a queue of RocketMQ.
+	GatewayQueuePrefix = "rocketmq-queue-"
+	// RetryKeyPrefix begins the unique key of a dead letter that is retried in another topic.
+	RetryKeyPrefix = "dead letter "
+)
+
+// FitsAnyShard reports whether a message is a retry, or whether leasemq has made up its routing key.
+func (v *View) FitsAnyShard(routingKey []byte) bool {
+	if bytes.HasPrefix(v.UniqueKey, []byte(RetryKeyPrefix)) || bytes.HasPrefix(v.OrderKey, []byte(GatewayQueuePrefix)) {
+		return true
+	}
+	hasGatewayKey := len(v.OrderKey)+len(v.Key) == 0 && bytes.IndexByte(v.UniqueKey, '#') > 0
+	for rest := v.properties; len(rest) > 0; {
+		nameEnd := 3 + int(rest[0])
+		end := nameEnd + int(binary.LittleEndian.Uint16(rest[1:]))
+		name, value := rest[3:nameEnd], rest[nameEnd:end]
+		if string(name) == PropertyGeneratedKey && bytes.Equal(value, routingKey) || string(name) == PropertyGatewayBorn && hasGatewayKey {
+			return true
+		}
+		rest = rest[end:]
+	}
+	return false
+}
