@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/config/secretfile"
 	"github.com/leasemq/leasemq/internal/outboxrelay"
 )
@@ -33,6 +34,8 @@ refuses a parameter that asks for security that it cannot provide, such as gssen
 Several relays may run. One is active, and the others stand by. The relay waits through outages of the database
 and of the broker. It exits with 1 if, at its start, either refuses the login, or a table or a privilege is
 missing. SIGTERM or SIGINT lets it finish its batches and hand over to another relay.
+
+With --shards, each row goes to the shard of its key. The rows of a shard that is down wait, and the others flow.
 
 With --health, /healthz succeeds while the relay runs, and /metrics needs no login and has:
 
@@ -77,14 +80,17 @@ func (a *app) outboxSchemaCommand() *cobra.Command {
 
 func (a *app) outboxRelayCommand() *cobra.Command {
 	var o outboxrelay.Options
-	var urlFile, health string
+	var urlFile, health, shards string
 	c := &cobra.Command{
 		Use:     "relay",
 		Short:   "Send the rows of the outbox to the broker",
 		Long:    outboxRelayHelp,
 		Example: "  leasemq outbox relay --database-url-file /etc/shop/database-url --health :7656",
 		Args:    noArguments,
-		PreRunE: func(*cobra.Command, []string) error {
+		PreRunE: func(c *cobra.Command, _ []string) error {
+			if err := checkShardsFlag(c, shards); err != nil {
+				return err
+			}
 			if o.Takeover < time.Second {
 				return errors.New("--takeover-after: the time must be at least 1s")
 			}
@@ -107,11 +113,17 @@ func (a *app) outboxRelayCommand() *cobra.Command {
 				}
 				defer stop()
 			}
+			if shards != "" {
+				return relay.RunSharded(ctx, func(ctx context.Context) (*client.Shards, error) {
+					return throughOutage(ctx, a, func(ctx context.Context) (*client.Shards, error) { return a.dialShards(ctx, "--shards", shards) })
+				})
+			}
 			return relay.Run(ctx, a.dialThroughOutage)
 		}),
 	}
 	flags := c.Flags()
 	flags.StringVar(&urlFile, "database-url-file", "", "`FILE` with the database's URL, read again for each connection; overrides "+databaseURLEnv)
+	flags.StringVar(&shards, "shards", "", shardsUsage)
 	flags.StringVar(&health, "health", "", "`HOST:PORT` where /healthz and /metrics are served (default: nowhere)")
 	durationVar(flags, &o.Takeover, "takeover-after", outboxrelay.DefaultTakeover,
 		"time until another relay replaces this one if it dies or freezes")

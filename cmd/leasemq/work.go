@@ -293,8 +293,12 @@ func (a *app) serveHealth(addr string, handler http.Handler, paths string) (stop
 // dialThroughOutage connects to the broker, however long it is unreachable. It returns an error that waiting cannot fix,
 // such as a refused login, or the error of ctx.
 func (a *app) dialThroughOutage(ctx context.Context) (*client.Client, error) {
+	return throughOutage(ctx, a, a.dial)
+}
+
+func throughOutage[T any](ctx context.Context, a *app, dial func(context.Context) (*T, error)) (*T, error) {
 	for {
-		c, err := a.dial(ctx)
+		c, err := dial(ctx)
 		if err == nil || ctx.Err() == nil && !isOutage(err) {
 			return c, err
 		}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -45,9 +46,13 @@ func (r *Relay) serve(ctx context.Context, topic string) {
 		}
 		r.health.noteBatch(topic, b.advanced, err)
 		b.advanced = false
-		if failures.note(err) && ctx.Err() == nil {
+		switch failing := failures.note(cmp.Or(err, b.bypass.failure())); {
+		case err != nil && ctx.Err() == nil:
 			sleep(ctx, r.options.topicPause)
-		} else if !more {
+		case more:
+		case failing && ctx.Err() == nil: // sweeps use the database for at most half of the time
+			sleep(ctx, min(max(b.bypass.took, pollInterval), r.options.topicPause))
+		default:
 			return
 		}
 	}
@@ -56,9 +61,12 @@ func (r *Relay) serve(ctx context.Context, topic string) {
 // batch holds the outcomes of a topic's rows until they are recorded in the table.
 type batch struct {
 	topic    string
-	limit    int // of the rows in the next batch
+	limit    int  // of the rows in the next batch
+	advanced bool // sent rows have been deleted
+	bypass   bypass
+
+	mu       sync.Mutex // guards the outcomes while several shards get their rows
 	sent     []row
-	advanced bool             // sent rows have been deleted
 	repeated int              // how many of the sent rows the broker already had
 	invalid  map[string][]row // by reason
 }
@@ -94,6 +102,7 @@ func (r *Relay) send(ctx context.Context, b *batch) (more bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, r.options.batchTimeout)
 	defer cancel()
 	b.repeated = 0
+	skipped := 0
 	defer func() {
 		if b.repeated > 0 {
 			r.log.Info("the broker has dropped rows that were sent before", "topic", b.topic, "rows", b.repeated)
@@ -102,58 +111,118 @@ func (r *Relay) send(ctx context.Context, b *batch) (more bool, err error) {
 	// The next batch has at most twice the rows that this one finishes. Large rows and slow
 	// links thus get smaller batches, and an outage leaves fewer rows in doubt.
 	defer func() {
-		finished := len(b.sent)
+		finished := len(b.sent) + skipped
 		for _, rows := range b.invalid {
 			finished += len(rows)
 		}
 		b.limit = min(max(2*finished, minBatchRows), maxBatchRows)
 	}()
 
-	jobs, more, err := r.read(ctx, b)
+	p := &b.bypass
+	if p.failures != nil && p.began.IsZero() {
+		if err := r.beginSweep(ctx, p); err != nil {
+			return false, fmt.Errorf("cannot read them: %w", err)
+		}
+	}
+	jobs, lastID, more, err := r.read(ctx, b)
 	if err != nil {
 		return false, err
 	}
 	if token := sharedToken(jobs); token != "" {
 		r.log.Error("rows share a token, so they become one job; give each row a new UUID", "topic", b.topic, "token", token)
 	}
-	for i := 0; len(jobs) > 0; i++ {
-		// After a freeze, ctx may not have noticed its deadline yet.
-		if age := time.Since(began); age > r.options.batchTimeout || i > 0 && age > r.options.batchTimeout/2 {
-			return true, nil
+	parts := make([][]job, len(r.targets))
+	for _, j := range jobs {
+		if i := r.targetOf(j.message); p.skips(i) {
+			skipped, p.skipped = skipped+1, true
+		} else {
+			parts[i] = append(parts[i], j)
 		}
-		if i >= maxRoundsWhileBusy && len(r.turns) == cap(r.turns) {
-			return true, nil
-		}
-		if jobs, err = r.sendRound(ctx, b, jobs); err != nil {
-			return false, err
-		}
+	}
+	isComplete, err := r.sendParts(ctx, b, parts, began)
+	switch {
+	case err != nil:
+		return false, err
+	case !isComplete || p.failures != nil && p.began.IsZero():
+		return true, nil
+	case p.failures != nil:
+		p.advance(lastID, more)
 	}
 	return more, nil
 }
 
-// read returns the valid ones among the first rows of a topic, and notes the others in b.
-func (r *Relay) read(ctx context.Context, b *batch) (jobs []job, more bool, err error) {
+// sendParts sends to all targets at the same time. It reports whether each has got its jobs or is bypassed now, and returns an
+// error only if all are.
+func (r *Relay) sendParts(ctx context.Context, b *batch, parts [][]job, began time.Time) (isComplete bool, err error) {
+	failures := make([]error, len(parts))
+	var sending sync.WaitGroup
+	for i, jobs := range parts {
+		switch to := r.targets[i]; {
+		case len(jobs) == 0:
+		case len(parts) > 1 && !clienthook.Of(to.client).IsUp(): // the others must not wait for it
+			failures[i] = client.ErrNotConnected
+		default:
+			sending.Go(func() { parts[i], failures[i] = r.sendRounds(ctx, to.producer, b, jobs, began) })
+		}
+	}
+	sending.Wait()
+	isComplete = true
+	for i, failure := range failures {
+		if failure != nil {
+			err = r.noteFailure(&b.bypass, i, failure)
+		} else if len(parts[i]) > 0 {
+			isComplete = false
+		}
+	}
+	return isComplete, err
+}
+
+// sendRounds sends jobs to one target, and returns those for which the batch has no time left.
+func (r *Relay) sendRounds(ctx context.Context, to *client.Producer, b *batch, jobs []job, began time.Time) (rest []job, err error) {
+	for i := 0; len(jobs) > 0 && err == nil; i++ {
+		// After a freeze, ctx may not have noticed its deadline yet.
+		if age := time.Since(began); age > r.options.batchTimeout || i > 0 && age > r.options.batchTimeout/2 {
+			break
+		}
+		if i >= maxRoundsWhileBusy && len(r.turns) == cap(r.turns) {
+			break
+		}
+		jobs, err = b.sendRound(ctx, to, jobs)
+	}
+	return jobs, err
+}
+
+// read returns the valid ones among the next rows of a topic, and notes the others in b. lastID is the id up to which it has
+// done so.
+func (r *Relay) read(ctx context.Context, b *batch) (jobs []job, lastID int64, more bool, err error) {
+	after, until := b.bypass.unread()
 	for isRepeat := false; ; isRepeat = true {
-		rows, more, err := r.table.firstRows(ctx, b.topic, b.limit)
+		rows, more, err := r.table.firstRows(ctx, b.topic, after, b.limit)
 		if err != nil {
-			return nil, false, fmt.Errorf("cannot read them: %w", err)
+			return nil, 0, false, fmt.Errorf("cannot read them: %w", err)
+		}
+		if i := slices.IndexFunc(rows, func(x row) bool { return x.id > until }); i >= 0 {
+			rows, more = rows[:i], false
+		}
+		if lastID = after; len(rows) > 0 {
+			lastID = rows[len(rows)-1].id
 		}
 		var zero []row
 		jobs, zero = b.decodeAll(rows)
 		if len(zero) == 0 {
-			return jobs, more, nil
+			return jobs, lastID, more, nil
 		}
 		if isRepeat { // more such rows have arrived, which the next batch handles
-			return slices.DeleteFunc(jobs, func(j job) bool { return j.row.id > zero[0].id }), true, nil
+			return slices.DeleteFunc(jobs, func(j job) bool { return j.row.id > zero[0].id }), zero[0].id - 1, true, nil
 		}
 		switch err := r.table.replaceTokens(ctx, zero); {
 		case failureOf(err) == missingPrivilege: // the relay may update only the column error
 			for _, row := range zero {
 				b.reject(row, fmt.Errorf("the token is zero, and the relay cannot replace it: %w", err))
 			}
-			return jobs, more, nil
+			return jobs, lastID, more, nil
 		case err != nil:
-			return nil, false, fmt.Errorf("cannot replace tokens that are zero: %w", err)
+			return nil, 0, false, fmt.Errorf("cannot replace tokens that are zero: %w", err)
 		}
 	}
 }
@@ -239,15 +308,17 @@ func messagesOf(jobs []job) []*client.Message {
 
 // sendRound sends as many jobs at once as the order of their keys allows, and returns the rest. It returns an error if a
 // job must be sent again.
-func (r *Relay) sendRound(ctx context.Context, b *batch, jobs []job) (rest []job, failure error) {
+func (b *batch) sendRound(ctx context.Context, to *client.Producer, jobs []job) (rest []job, failure error) {
 	round, rest := firstOfEachKey(jobs)
 	var results []client.SendResult
 	if len(rest) > len(round)/4 { // otherwise SendBatch is faster, because it can have several requests in flight
-		results = clienthook.Of(r.producer).SendInKeyOrder(ctx, b.topic, messagesOf(jobs))
+		results = clienthook.Of(to).SendInKeyOrder(ctx, b.topic, messagesOf(jobs))
 		round, rest = jobs[:len(results)], jobs[len(results):]
 	} else {
-		results, _ = r.producer.SendBatch(ctx, b.topic, messagesOf(round))
+		results, _ = to.SendBatch(ctx, b.topic, messagesOf(round))
 	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	for i, result := range results {
 		refusal, refused := errors.AsType[*client.StatusError](result.Err)
 		switch {
@@ -256,14 +327,18 @@ func (r *Relay) sendRound(ctx context.Context, b *batch, jobs []job) (rest []job
 			if result.Duplicate && round[i].message.UniqueKey == round[i].row.token {
 				b.repeated++
 			}
+		case refused && refusal.RightShard != "":
+			if round[i].markToken() {
+				rest = append(rest, round[i])
+			} else {
+				b.reject(round[i].row, fmt.Errorf("%sthe key belongs to shard %s; restart the relay with all shards in --shards",
+					wrongShardPrefix, refusal.RightShard))
+			}
 		case refused && refusal.Op == protocol.OpSend && !errors.Is(result.Err, client.ErrOutcomeUnknown) &&
 			(refusal.Status == protocol.Invalid || refusal.Status == protocol.TooLarge):
 			b.reject(round[i].row, refusal)
 		default:
 			failure = cmp.Or(failure, result.Err)
-			if !refused || errors.Is(result.Err, client.ErrNotConnected) {
-				r.unanswered.Store(true)
-			}
 		}
 	}
 	return rest, failure

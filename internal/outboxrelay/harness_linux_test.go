@@ -176,6 +176,10 @@ type runningRelay struct {
 }
 
 func (s *shop) startRelay(o Options, dial func(context.Context) (*client.Client, error)) *runningRelay {
+	return s.runRelay(o, func(ctx context.Context, r *Relay) error { return r.Run(ctx, dial) })
+}
+
+func (s *shop) runRelay(o Options, run func(context.Context, *Relay) error) *runningRelay {
 	table, err := Open(s.url, nil)
 	must(s.t, err)
 	r := &runningRelay{t: s.t}
@@ -183,7 +187,7 @@ func (s *shop) startRelay(o Options, dial func(context.Context) (*client.Client,
 	r.Relay = New(table, o)
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error)
-	go func() { ended <- r.Run(ctx, dial) }()
+	go func() { ended <- run(ctx, r.Relay) }()
 	r.stop = sync.OnceFunc(func() {
 		cancel()
 		if err := <-ended; err != nil || s.t.Failed() {

@@ -30,6 +30,8 @@ var mySQL = dialect{
 		FROM leasemq_outbox FORCE INDEX (leasemq_outbox_waiting)`,
 	firstRows: `SELECT id, token, LENGTH(message), IF(LENGTH(message) <= ?, message, '')
 		FROM leasemq_outbox FORCE INDEX (leasemq_outbox_waiting) WHERE error = '' AND topic = ? ORDER BY id LIMIT ?`,
+	nextRows: `SELECT id, token, LENGTH(message), IF(LENGTH(message) <= ?, message, '')
+		FROM leasemq_outbox FORCE INDEX (leasemq_outbox_waiting) WHERE error = '' AND topic = ? AND id > ? ORDER BY id LIMIT ?`,
 	read:     `SELECT message FROM leasemq_outbox FORCE INDEX (PRIMARY)`,
 	remove:   `DELETE o FROM leasemq_outbox o FORCE INDEX (PRIMARY)`,
 	update:   `UPDATE leasemq_outbox FORCE INDEX (PRIMARY)`,

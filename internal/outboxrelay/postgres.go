@@ -25,6 +25,9 @@ var postgres = dialect{
 	topicAndAge: `SELECT topic, extract(epoch FROM now() - created_at)::float8 FROM leasemq_outbox`,
 	firstRows: `SELECT id, token, octet_length(message), CASE WHEN octet_length(message) <= $1 THEN message ELSE '' END
 		FROM leasemq_outbox WHERE error = '' AND topic BETWEEN $2 AND $2 ORDER BY topic, id LIMIT (SELECT $3::int)`,
+	nextRows: `SELECT id, token, octet_length(message), CASE WHEN octet_length(message) <= $1 THEN message ELSE '' END
+		FROM leasemq_outbox WHERE error = '' AND topic BETWEEN $2 AND $2 AND (topic, id) > ($2, $3::bigint)
+		ORDER BY topic, id LIMIT (SELECT $4::int)`,
 	read:   `SELECT message FROM leasemq_outbox`,
 	remove: `DELETE FROM leasemq_outbox`,
 	update: `UPDATE leasemq_outbox`,

@@ -11,6 +11,7 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"sync"
@@ -43,15 +44,16 @@ type Options struct {
 	topicPause   time.Duration // after a failed batch
 }
 
-// Relay moves the rows of one table to one broker.
+// Relay moves the rows of one table to one broker, or to shards.
 type Relay struct {
-	table    *Table
-	options  Options
-	log      *slog.Logger
-	owner    string
-	metrics  *metrics
-	health   health
-	producer *client.Producer
+	table   *Table
+	options Options
+	log     *slog.Logger
+	owner   string
+	metrics *metrics
+	health  health
+	targets []target
+	shards  []string // the names of the targets; nil for a single broker
 
 	claimedUntil atomic.Pointer[time.Time] // by this process's clock; nil without a claim
 	unanswered   atomic.Bool               // the broker has not answered a batch
@@ -76,7 +78,35 @@ func New(table *Table, o Options) *Relay {
 // Run relays rows until ctx ends. It then finishes the running batches, releases its claim and returns nil. It waits
 // through outages of the database and of the broker. It returns an error only at its start: that of dial, or of a
 // database that refuses the login, or lacks a table or a privilege. Options.EndsWhenRefused is the exception.
-func (r *Relay) Run(ctx context.Context, dial func(context.Context) (*client.Client, error)) (err error) {
+func (r *Relay) Run(ctx context.Context, dial func(context.Context) (*client.Client, error)) error {
+	return r.run(ctx, func(ctx context.Context) (io.Closer, error) {
+		c, err := dial(ctx)
+		if err == nil {
+			r.addTarget(c)
+		}
+		return c, err
+	})
+}
+
+// RunSharded is like Run, but sends each row to the shard of its key.
+func (r *Relay) RunSharded(ctx context.Context, dial func(context.Context) (*client.Shards, error)) error {
+	return r.run(ctx, func(ctx context.Context) (io.Closer, error) {
+		shards, err := dial(ctx)
+		if err == nil {
+			r.shards = shards.Names()
+			for _, name := range r.shards {
+				r.addTarget(shards.Client(name))
+			}
+		}
+		return shards, err
+	})
+}
+
+func (r *Relay) addTarget(c *client.Client) {
+	r.targets = append(r.targets, target{c, c.Producer(client.ProducerOptions{Create: true, RetryFor: r.options.batchTimeout})})
+}
+
+func (r *Relay) run(ctx context.Context, dial func(context.Context) (io.Closer, error)) (err error) {
 	if err := r.awaitDatabase(ctx); err != nil || ctx.Err() != nil {
 		return err
 	}
@@ -101,8 +131,7 @@ func (r *Relay) Run(ctx context.Context, dial func(context.Context) (*client.Cli
 		return err
 	}
 	defer c.Close()
-	r.producer = c.Producer(client.ProducerOptions{Create: true, RetryFor: r.options.batchTimeout})
-	background.Go(func() { r.watchTopicRules(ctx, c) })
+	background.Go(func() { r.watchTopicRules(ctx, r.targets[0].client) }) // all shards have the same rules
 
 	claiming, release := context.WithCancel(context.WithoutCancel(ctx))
 	defer release()
@@ -131,11 +160,21 @@ func (r *Relay) poll(ctx context.Context) {
 	var topics sync.WaitGroup
 	defer topics.Wait()
 	failures := failureLog{log: r.log, message: "cannot read the outbox"}
+	// Rows that a shard has refused to an earlier relay must precede the later rows of their keys.
+	mustRetryRefused := true
 	for sleep(ctx, pollInterval) {
 		if !r.isActive() {
+			mustRetryRefused = true
 			continue
 		}
-		ages, err := r.table.topics(ctx)
+		var ages map[string]float64
+		var err error
+		if mustRetryRefused {
+			err = r.table.clearErrors(ctx, wrongShardPrefix)
+		}
+		if mustRetryRefused = err != nil; err == nil {
+			ages, err = r.table.topics(ctx)
+		}
 		r.health.notePoll(ages, err)
 		if ctx.Err() == nil && failures.note(err) {
 			sleep(ctx, retryInterval)

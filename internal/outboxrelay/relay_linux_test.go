@@ -57,6 +57,9 @@ func TestRelay(t *testing.T) {
 			"row security that hides rows is reported":       rowSecurity,
 			"a relay that cannot delete hands over":          revokedPrivilege,
 			"a new password needs no restart":                changedPassword,
+			"a shard that is down delays no other":           shardThatIsDown,
+			"a row of another shard is kept for its relay":   relayWithoutShards,
+			"no row overtakes one behind a sweep":            rowBehindASweep,
 			"a silent first host is passed":                  silentHost,
 			"the server ends a slow query":                   slowQuery,
 			"the application's URL is accepted":              urlOfApplication,
@@ -325,10 +328,13 @@ func staleStatistics(t *testing.T, s *shop) {
 	s.exec("ALTER TABLE leasemq_outbox SET (autovacuum_enabled = false)")
 	for _, statistics := range []string{"none", "those of an empty table"} {
 		s.exec("INSERT INTO leasemq_outbox (topic, message) SELECT 't', repeat('x', 500) FROM generate_series(1, 10000)")
-		rows, _, err := table.firstRows(t.Context(), "t", minBatchRows)
+		rows, _, err := table.firstRows(t.Context(), "t", fromStart, minBatchRows)
 		must(t, err)
 		where, args := table.where(nil, rows)
-		for statement, args := range map[string][]any{postgres.firstRows: {smallBytes, "t", maxBatchRows}, postgres.remove + where: args} {
+		for statement, args := range map[string][]any{
+			postgres.firstRows: {smallBytes, "t", maxBatchRows}, postgres.nextRows: {smallBytes, "t", rows[0].id + 5000, maxBatchRows},
+			postgres.remove + where: args,
+		} {
 			var plan string
 			must(t, table.scanOne(t.Context(), "EXPLAIN (ANALYZE, FORMAT JSON) "+statement, args, &plan))
 			if scan := regexp.MustCompile(`"(Actual Rows|Rows Removed by Filter)": \d{4}`); scan.MatchString(plan) ||
@@ -407,7 +413,7 @@ func lockedTable(t *testing.T, s *shop) {
 	table, err := Open(s.url, nil)
 	must(t, err)
 	defer table.Close()
-	rows, _, err := table.firstRows(t.Context(), "t", 1)
+	rows, _, err := table.firstRows(t.Context(), "t", fromStart, 1)
 	must(t, err)
 	for _, lock := range []string{"SELECT id FROM leasemq_outbox FOR UPDATE", "LOCK TABLES leasemq_outbox READ"} {
 		tx := s.begin()
@@ -437,7 +443,7 @@ func longOrderKey(t *testing.T, s *shop) {
 	c, err := s.dial(t.Context())
 	must(t, err)
 	defer c.Close()
-	r.producer = c.Producer(client.ProducerOptions{Create: true})
+	r.addTarget(c)
 	for range maxConcurrentBatches {
 		r.turns <- struct{}{}
 	}

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"math"
 	"strconv"
 	"strings"
 	"time"
@@ -27,6 +28,7 @@ const (
 type dialect struct {
 	topicAndAge          string // the beginning of a query
 	firstRows            string // takes smallBytes, a topic and the number of rows
+	nextRows             string // takes smallBytes, a topic, an id that the rows follow, and the number of rows
 	read, remove, update string // the beginnings of statements about given rows
 	claim                string // takes an owner and seconds, and affects a row if the owner has the claim afterwards
 	newToken             string // an expression
@@ -183,6 +185,32 @@ func (t *Table) countInvalid(ctx context.Context) (n int64, err error) {
 	return n, err
 }
 
+func (t *Table) highestID(ctx context.Context) (id int64, err error) {
+	err = t.scanOne(ctx, "SELECT COALESCE(max(id), 0) FROM leasemq_outbox", nil, &id)
+	return id, err
+}
+
+// clearErrors lets the rows be sent again whose error begins with prefix. It reads them first, because an UPDATE that
+// scans would wait for the rows of open transactions.
+func (t *Table) clearErrors(ctx context.Context, prefix string) error {
+	query := fmt.Sprintf("SELECT id, token, 0, '' FROM leasemq_outbox WHERE error <> '' AND error LIKE %s LIMIT %d", t.placeholder(1), maxBatchRows)
+	for {
+		reading, cancel := t.limitStatement(ctx)
+		rows, err := t.queryRows(reading, query, prefix+"%")
+		cancel()
+		if err != nil || len(rows) == 0 {
+			return explain(err)
+		}
+		where, args := t.where(nil, rows)
+		if affected, err := t.exec(ctx, t.dialect.update+" SET error = ''"+where, args...); err != nil || affected == 0 {
+			return err
+		}
+	}
+}
+
+// fromStart is below every id.
+const fromStart = math.MinInt64
+
 // row is a row of the table.
 type row struct {
 	id      int64
@@ -192,11 +220,11 @@ type row struct {
 }
 
 // firstRows returns up to limit rows of a topic in the order of their ids, and whether there may be more. It starts from
-// the beginning each time, because a row with a lower id can commit later.
-func (t *Table) firstRows(ctx context.Context, topic string, limit int) (rows []row, more bool, err error) {
+// the beginning each time, because a row with a lower id can commit later. Only a bypass passes another id than fromStart.
+func (t *Table) firstRows(ctx context.Context, topic string, afterID int64, limit int) (rows []row, more bool, err error) {
 	var listed []row
 	err = retryConflicts(func() (err error) {
-		listed, err = t.list(ctx, topic, limit)
+		listed, err = t.list(ctx, topic, afterID, limit)
 		return err
 	})
 	if err != nil {
@@ -222,8 +250,15 @@ func (t *Table) firstRows(ctx context.Context, topic string, limit int) (rows []
 	return rows, len(listed) == limit, nil
 }
 
-func (t *Table) list(ctx context.Context, topic string, limit int) (rows []row, err error) {
-	result, err := t.db.QueryContext(ctx, t.dialect.firstRows, smallBytes, topic, limit)
+func (t *Table) list(ctx context.Context, topic string, afterID int64, limit int) (rows []row, err error) {
+	if afterID == fromStart {
+		return t.queryRows(ctx, t.dialect.firstRows, smallBytes, topic, limit)
+	}
+	return t.queryRows(ctx, t.dialect.nextRows, smallBytes, topic, afterID, limit)
+}
+
+func (t *Table) queryRows(ctx context.Context, query string, args ...any) (rows []row, err error) {
+	result, err := t.db.QueryContext(ctx, query, args...)
 	if err != nil {
 		return nil, err
 	}
