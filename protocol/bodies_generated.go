@@ -4209,6 +4209,7 @@ func (m *ShowRightsAnswer) Decode(b []byte) error {
 	return r.done()
 }
 
+// Append appends the encoded body to dst.
 func (m *ShowShardsAnswer) Append(dst []byte) []byte {
 	dst = appendBool(dst, m.AwaitsList)
 	dst = appendShort(dst, m.Name)
