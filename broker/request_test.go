@@ -127,6 +127,29 @@ func TestListsThatWaitForAWorkerAreBounded(t *testing.T) {
 	}
 }
 
+func TestLookupsOfOneJobHaveAHigherLimitOfTheirOwn(t *testing.T) {
+	r := newRig(t, nil)
+	c, _ := r.keyed(protocol.GroupRules{})
+	busy := make(chan struct{})
+	r.e.node.FindWorkers.Add(nil, func() { <-busy })
+	var accepted []uint64
+	for range protocol.MaxJobLookups {
+		accepted = append(accepted, c.start(protocol.OpCancel, 0, &protocol.CancelRequest{MessageID: [16]byte{1}}))
+	}
+	oneTooMany := c.start(protocol.OpFindMessage, 0, &protocol.FindMessageRequest{MessageID: [16]byte{1}})
+	accepted = append(accepted, c.start(protocol.OpListBacklog, 0, &protocol.ListBacklogRequest{}))
+	close(busy)
+	for i, id := range accepted {
+		if got := c.wait(id).Status; got != protocol.OK {
+			t.Fatalf("lookup %d: %s", i, got)
+		}
+	}
+	if got := c.wait(oneTooMany).Status; got != protocol.LimitExceeded {
+		t.Errorf("the lookup beyond the limit: %s", got)
+	}
+	c.ok(protocol.OpCancel, 0, &protocol.CancelRequest{MessageID: [16]byte{1}}, nil)
+}
+
 func TestLookupOfClosedConnectionStopsCountingAgainstItsUser(t *testing.T) {
 	r, root, shop := limited(t, nil)
 	root.limitUser("shop", protocol.UserLimit{Number: protocol.LimitUnderWay, Value: 1})

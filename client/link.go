@@ -62,7 +62,7 @@ type link struct {
 	onConnectionLost func(at time.Time, willSpares bool)                         // must not block; see session_outage.go
 	onConnected      func()                                                      // before the first call on a connection; must not block
 
-	lookups chan struct{} // a semaphore for the lookups in flight; see doInTurn
+	lookups, jobLookups chan struct{} // semaphores for the lookups in flight; see doInTurn
 
 	asyncSends asyncSends
 
@@ -135,7 +135,8 @@ func newLink(ctx context.Context, addrs []string, lookupHost lookupFunc, opts Op
 		opts: opts, stopped: make(chan struct{}), pending: make(map[uint64]*call),
 		onPrefetchRevoked: owner.prefetchRevoked,
 		onSessionEnded:    owner.sessionEnded, onCancelled: owner.messageCancelled, onLeaseChanged: owner.leaseChanged, onFilterDiffers: owner.filterDiffers, onGroupByKey: owner.groupByKey, onQueuesChanged: owner.queuesChanged, onRestart: owner.brokerRestarted, onOutage: owner.noteOutage,
-		onConnectionLost: owner.connectionLost, onConnected: owner.greeted, lookups: make(chan struct{}, protocol.MaxLookups),
+		onConnectionLost: owner.connectionLost, onConnected: owner.greeted,
+		lookups: make(chan struct{}, protocol.MaxLookups), jobLookups: make(chan struct{}, protocol.MaxJobLookups),
 	}
 	l.id = newClientID()
 	l.will.init(l, owner.willChanged)
@@ -178,8 +179,8 @@ func (l *link) callWith(h protocol.Header, f *frame) *call {
 // free recycles c and its frame. The caller must own c.
 func (l *link) free(c *call) {
 	c.frame.release()
-	if c.lookup {
-		<-l.lookups
+	if c.lookups != nil {
+		<-c.lookups
 	}
 	*c = call{done: c.done, send: protocol.SendAnswer{Results: c.send.Results[:0]}}
 	l.calls.Put(c)
@@ -309,9 +310,13 @@ func (l *link) doInTurn(ctx context.Context, c *call) (owned bool, err error) {
 	if !c.op().IsLookup() || ctx.Err() != nil {
 		return l.do(ctx, c)
 	}
+	slots := l.lookups
+	if c.op().IsJobLookup() && l.limits.Load().jobLookups {
+		slots = l.jobLookups
+	}
 	select {
-	case l.lookups <- struct{}{}:
-		c.lookup = true
+	case slots <- struct{}{}:
+		c.lookups = slots
 		return l.do(ctx, c)
 	case <-ctx.Done():
 	}
@@ -514,16 +519,29 @@ func (l *link) close() {
 // roundTrip sends request and decodes the result into answer. Either may be nil if it has no body. After an error,
 // answer is not touched.
 func (l *link) roundTrip(ctx context.Context, op protocol.Opcode, flags protocol.Flags, request, answer protocol.Body) error {
-	c := l.newCall(op, flags, 1<<minFrameClass)
-	if request != nil {
-		c.frame.b = request.Append(c.frame.b)
+	for {
+		c := l.newCall(op, flags, 1<<minFrameClass)
+		if request != nil {
+			c.frame.b = request.Append(c.frame.b)
+		}
+		c.answer = answer
+		usedHigherLimit := len(l.jobLookups) > 0
+		owned, err := l.doInTurn(ctx, c)
+		usedHigherLimit = usedHigherLimit || len(l.jobLookups) > 0
+		if owned {
+			l.free(c)
+		}
+		if !op.IsJobLookup() || !usedHigherLimit || !l.exceededOlderLookupLimit(err) {
+			return err
+		}
 	}
-	c.answer = answer
-	owned, err := l.doInTurn(ctx, c)
-	if owned {
-		l.free(c)
-	}
-	return err
+}
+
+// exceededOlderLookupLimit reports whether a broker without MaxJobLookups has refused a lookup as one too many. That
+// happens to lookups that were admitted before the client knew the broker, as after a failover during an upgrade.
+func (l *link) exceededOlderLookupLimit(err error) bool {
+	refusal, ok := errors.AsType[*StatusError](err)
+	return ok && refusal.Status == protocol.LimitExceeded && refusal.Detail == protocol.MaxLookups && !l.limits.Load().jobLookups
 }
 
 // roundTripAliased is like roundTrip, for an answer that points into its frame. See Opcode.AnswerAliasesFrame.

@@ -45,8 +45,8 @@ type call struct {
 	awaited bool
 	// borrowed is the connection that submit has borrowed for wait.
 	borrowed *conn
-	// lookup means that the call holds a slot of link.lookups.
-	lookup bool
+	// lookups is the semaphore of which the call holds a slot, or nil.
+	lookups chan struct{}
 	// onFinish, if set, is called when the call finishes, before its owner is woken. It is not called if notify is. It
 	// may take a lock, but must not otherwise block.
 	onFinish func(*call)

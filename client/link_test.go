@@ -392,6 +392,50 @@ func TestPushBeforeDialReturnsIsHandled(t *testing.T) {
 	})
 }
 
+func TestManyCancellationsShareAFlushUnlessTheBrokerIsOlder(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		b.hello.Features |= protocol.FeatureSignalValues
+		c, p := b.client(Options{})
+		start := func(n int, call func(JobRef) error) (waits []func() error) {
+			for range n {
+				waits = append(waits, going(func() error { return call(JobRef{ID: MessageID{1}}) }))
+			}
+			return waits
+		}
+		expectExactly := func(n int, op protocol.Opcode) (requests []request) {
+			for range n {
+				requests = append(requests, p.expect(op, nil))
+			}
+			p.quiet()
+			return requests
+		}
+		waits := start(protocol.MaxJobLookups+1, func(job JobRef) error { _, err := c.CancelJob(t.Context(), job); return err })
+		for _, r := range expectExactly(protocol.MaxJobLookups, protocol.OpCancel) {
+			p.refuse(r, protocol.TopicNotFound, "")
+		}
+		p.refuse(p.expect(protocol.OpCancel, nil), protocol.TopicNotFound, "")
+
+		// The lookups in flight are repeated on a broker that has only the lower limit.
+		const numInFlight = 2 * protocol.MaxLookups
+		waits = append(waits, start(numInFlight, func(job JobRef) error { _, err := c.FindJob(t.Context(), job); return err })...)
+		expectExactly(numInFlight, protocol.OpFindMessage)
+		b.set(func() { b.hello.Features &^= protocol.FeatureSignalValues })
+		p.close()
+		p = b.accept()
+		for _, r := range expectExactly(numInFlight, protocol.OpFindMessage) {
+			p.answer(r, protocol.LimitExceeded, &protocol.ErrorBody{Detail: protocol.MaxLookups})
+		}
+		for range numInFlight / protocol.MaxLookups {
+			for _, r := range expectExactly(protocol.MaxLookups, protocol.OpFindMessage) {
+				p.refuse(r, protocol.TopicNotFound, "")
+			}
+		}
+		for _, wait := range waits {
+			wantErr(t, wait(), ErrTopicNotFound)
+		}
+	})
+}
+
 func TestLookupsWaitForTheirTurn(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		c, p := b.client(Options{})

@@ -145,6 +145,7 @@ func TestDocumentHasTheLimits(t *testing.T) {
 		{"Waiting pops per session", count(MaxSessionWaitingPops)},
 		{"Waiting pops per connection", count(MaxWaitingPops)},
 		{"Unanswered lookups per connection", count(MaxLookups)},
+		{"Unanswered lookups of one job per connection, with the feature SIGNAL_VALUES", count(MaxJobLookups)},
 		{"Unanswered WAITs per connection", count(MaxWaits)},
 		{"Waiting time of a WAIT", span(0, MaxWaitMs)},
 		{"Waiting time of a pop", span(0, MaxAwaitMs)},

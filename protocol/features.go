@@ -114,7 +114,7 @@ const (
 	// FeaturePrograms: a DECLARE_TASKS may end with DeclareTasksRequest.Program.
 	FeaturePrograms uint64 = 1 << 37
 
-	// FeatureSignalValues: the answer to SIGNAL may be SignalDiffers.
+	// FeatureSignalValues: the answer to SIGNAL may be SignalDiffers, and MaxJobLookups applies.
 	FeatureSignalValues uint64 = 1 << 46
 
 	// FeatureAttemptTimes: the answer to LIST_TASKS ends with ListTasksAnswer.Attempts, if it has rows.

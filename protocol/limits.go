@@ -16,6 +16,9 @@ const (
 	// MaxLookups is the maximum number of unanswered lookups on a connection. A lookup is a request that reads the log
 	// or a long list, such as PEEK; see Opcode.IsLookup.
 	MaxLookups = 4
+	// MaxJobLookups is a separate limit for the lookups of one job, with FeatureSignalValues. Applications make them for
+	// every job, and their answers wait for a flush, so the limit decides how many of them share one.
+	MaxJobLookups = 64
 
 	MaxNameBytes = 127 // topics and groups
 	// MaxWireNameBytes is the maximum length of a name in a body, which is that of the dead-letter topic of a group

@@ -23,6 +23,7 @@ const (
 	urgent
 	unthrottled
 	lookup
+	findsOneJob
 	dataAnswer // the answer has up to MaxPopBytes of stored data
 	listAnswer // the answer grows with the broker's state
 	aliasesFrame
@@ -53,7 +54,7 @@ var opcodeTable = [256]opcodeRow{
 	OpListDelayed:     {name: "LIST_DELAYED", traits: repeatable | lookup | listAnswer},
 	OpShowKeyQueues:   {name: "SHOW_KEY_QUEUES", traits: repeatable},
 	OpFindDelayed:     {name: "FIND_DELAYED", traits: repeatable | lookup | listAnswer},
-	OpFindMessage:     {name: "FIND_MESSAGE", traits: repeatable | lookup | listAnswer},
+	OpFindMessage:     {name: "FIND_MESSAGE", traits: repeatable | lookup | findsOneJob | listAnswer},
 	OpCheckpoint:      {name: "CHECKPOINT", traits: writes | keepsAlive},
 	OpShowAttempts:    {name: "SHOW_ATTEMPTS", traits: repeatable | lookup | listAnswer | aliasesFrame},
 	OpListDead:        {name: "LIST_DEAD", traits: repeatable | lookup | listAnswer | aliasesFrame},
@@ -61,7 +62,7 @@ var opcodeTable = [256]opcodeRow{
 	OpDropDead:        {name: "DROP_DEAD", traits: writes | repeatable, action: "dlq drop"},
 	OpListOpen:        {name: "LIST_OPEN", traits: repeatable | lookup | listAnswer | aliasesFrame},
 	OpChangeOpen:      {name: "CHANGE_OPEN", traits: writes | repeatable, action: "retry now"},
-	OpCancel:          {name: "CANCEL", traits: writes | lookup | listAnswer, action: "message cancel"},
+	OpCancel:          {name: "CANCEL", traits: writes | lookup | findsOneJob | listAnswer, action: "message cancel"},
 	OpListLeases:      {name: "LIST_LEASES", traits: repeatable | lookup | listAnswer},
 	OpChangeLease:     {name: "CHANGE_LEASE", traits: writes, action: "lease release"},
 	OpListSessions:    {name: "LIST_SESSIONS", traits: repeatable | listAnswer},
@@ -123,7 +124,7 @@ var opcodeTable = [256]opcodeRow{
 
 	OpStep:      {name: "STEP", traits: writes | ofSession | repeatable | unthrottled},
 	OpListSteps: {name: "LIST_STEPS", traits: repeatable | lookup | dataAnswer | aliasesFrame},
-	OpSignal:    {name: "SIGNAL", traits: writes | repeatable | lookup, action: "message signal"},
+	OpSignal:    {name: "SIGNAL", traits: writes | repeatable | lookup | findsOneJob, action: "message signal"},
 	OpResumeJob: {name: "RESUME_JOB", traits: writes, action: "message wake"},
 
 	OpPutSchedule:    {name: "PUT_SCHEDULE", traits: writes, action: "schedule put"},
@@ -216,6 +217,9 @@ func (o Opcode) Unthrottled() bool { return o.has(unthrottled) }
 // IsLookup reports whether the request counts against MaxLookups. JOIN_TOPIC is no lookup, although it counts in the
 // rare case that it starts at a time: it must not wait behind lists, and its sender repeats it if it is refused.
 func (o Opcode) IsLookup() bool { return o.has(lookup) }
+
+// IsJobLookup reports whether a lookup counts against MaxJobLookups instead, if the broker has that limit.
+func (o Opcode) IsJobLookup() bool { return o.has(findsOneJob) }
 
 // LargeAnswerBytes estimates the size of the largest answer to a request whose answer can be far larger than the
 // request itself. It is 0 for all other opcodes.

@@ -233,6 +233,7 @@ func TestReferenceFixedLimits(t *testing.T) {
 		{"Waiting pops per connection", protocol.MaxWaitingPops},
 		{"Waits for jobs per connection", protocol.MaxWaits},
 		{"Unanswered lookups, such as peeks, per connection", protocol.MaxLookups},
+		{"Unanswered requests that find, cancel or signal one job, per connection", protocol.MaxJobLookups},
 		{"Leases per queue and group", protocol.MaxInFlightPerQueue},
 		{"Length of a lease", span(protocol.MinInvisibleMs) + " to " + span(protocol.MaxInvisibleMs)},
 		{"Session timeout", span(protocol.MinSessionTimeoutMs) + " to " + span(protocol.MaxSessionTimeoutMs)},
