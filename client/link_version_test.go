@@ -16,7 +16,7 @@ func TestDialRefusesABrokerThatLacksAFeatureOf010(t *testing.T) {
 	const situational = protocol.FeatureLogin | protocol.FeatureCluster | protocol.FeatureRelayed | protocol.FeatureWills |
 		protocol.FeatureStoresResults
 	const newer = protocol.FeatureListIDs | protocol.FeatureExpiringTopics | protocol.FeaturePrograms | protocol.FeatureSignalValues |
-		protocol.FeatureUnratedKeys | protocol.FeatureStandbys
+		protocol.FeatureUnratedKeys | protocol.FeatureStandbys | protocol.FeatureShardList
 	for rest := protocol.Features; rest != 0; rest &= rest - 1 {
 		bit := bits.TrailingZeros64(rest)
 		bubble(t, func(t *testing.T, b *fakeBroker) {
@@ -30,7 +30,7 @@ func TestDialRefusesABrokerThatLacksAFeatureOf010(t *testing.T) {
 				return
 			}
 			wantErr(t, err, ErrUnsupported)
-			if !strings.Contains(err.Error(), upgradeAdvice) || len(b.dials) != 1 {
+			if err == nil || !strings.Contains(err.Error(), upgradeAdvice) || len(b.dials) != 1 {
 				t.Errorf("without bit %d, %d attempts have ended with: %v", bit, len(b.dials), err)
 			}
 		})

@@ -40,7 +40,8 @@ func TestEveryRequestIsAnActionOrNot(t *testing.T) {
 	}
 	fr := openLoop(t).front
 	for _, code := range protocol.Opcodes() {
-		if _, err := fr.handler(code); err != nil {
+		// A promoted site repeats RETIRE_SITE without a login, so it must not be able to fill the action log.
+		if _, err := fr.handler(code); err != nil || code == protocol.OpRetireSite {
 			continue
 		}
 		if other := slices.Contains(reads, code) || slices.Contains(own, code); (code.Action() != "") == other {
