@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"net/http"
 	"os"
 	"os/exec"
 	"strings"
@@ -186,19 +185,38 @@ func TestStandbyAndSourceOfTheLastReleaseWorkWithThisOne(t *testing.T) {
 
 func TestClusterWithANodeOfTheLastReleaseStaysMovedWhenThatNodeLeads(t *testing.T) {
 	t.Parallel()
-	old, certs := buildLastRelease(t), t.TempDir()
-	succeeds(t, "", "cert", "dev", certs)
-	nodes := startCluster(t, certs)
-	name := nodes.follower(t)
-	n := nodes[name]
-	noError(t, n.Kill())
-	n.Child = startProgram(t, old, n.dir, n.plain, "--config", n.config)
-	n.awaitHTTP(t, "/readyz", http.StatusOK, "ready")
-	config, _, web := standbyConfig(t, nodes.addrs())
-	startStandby(t, config, web)
-	succeeds(t, "", "broker", "move", "--addr", nodes.addrs())
-	succeeds(t, "", "cluster", "transfer", name, "--addr", nodes.addrs())
-	saysEventually(t, exitOK, "moved", "stats", "--addr", nodes.addrs())
-	succeeds(t, "", "broker", "move", "--cancel", "--addr", nodes.addrs())
-	succeeds(t, "", "send", "--topic", "orders", "hello", "--addr", nodes.addrs())
+	u := startOldNodes(t, buildLastRelease(t), "")
+	upgrade := func(name string) {
+		u.shutDown(name)
+		u.start(name, "")
+		u.nodes.leader(t, 0)
+	}
+	awaitMoved := func() { saysEventually(t, exitOK, "handed_over", "stats", "--addr", u.nodes.addrs()) }
+	upgrade("a")
+	u.awaitWhole()
+	u.leadWith("a")
+	link := reservedAddr(t)
+	cut := openLink(t, link, u.nodes["a"].plain)
+	config, dir, web := standbyConfig(t, link)
+	stop := startStandby(t, config, web)
+	succeeds(t, "", "broker", "move", "--addr", u.nodes.addrs())
+	u.leadWith("b")
+	awaitMoved()
+	saysEventually(t, exitOK, "accepts changes", "broker", "move", "--cancel", "--addr", u.nodes.addrs())
+	succeeds(t, "", "send", "--topic", "orders", "hello", "--addr", u.nodes.addrs())
+
+	// The cluster still writes format 13 when it learns that it was replaced.
+	u.leadWith("a")
+	stop()
+	cut()
+	succeeds(t, "", "standby", "promote", "--config", config, "--yes")
+	promoted := startBroker(t, dir, "")
+	openLink(t, link, u.nodes["a"].plain)
+	awaitMoved()
+	noError(t, promoted.Kill())
+	u.leadWith("b")
+	awaitMoved()
+	upgrade("c")
+	upgrade("b")
+	awaitMoved()
 }

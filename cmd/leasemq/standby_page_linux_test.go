@@ -207,7 +207,7 @@ func forEachSource(t *testing.T, test func(s *story, spare *machine)) {
 	}
 }
 
-func TestStandbyPageDrillAndLoss(t *testing.T) {
+func TestStandbyPageDrillLossAndReturn(t *testing.T) {
 	forEachSource(t, func(s *story, spare *machine) {
 		const asStandby = "LEASEMQ_USER=standby LEASEMQ_PASSWORD_FILE=standby.secret "
 		wantAll(s.T, s.source[0].run(asStandby+"leasemq topic purge orders --yes"), "user standby lacks the right")
@@ -221,6 +221,17 @@ func TestStandbyPageDrillAndLoss(t *testing.T) {
 		_, err := c.Producer(client.ProducerOptions{}).Send(within(s.T), &client.Message{Topic: "orders", Body: []byte("second")})
 		noError(s.T, err)
 		s.wantOrders(spare, "first", "second")
+
+		for _, m := range s.source {
+			m.runAll("systemctl enable --now leasemq\n")
+		}
+		awaitText(s.T, "replaced", func() string { return s.source[0].run("leasemq stats") })
+		spare.run("powerOff")
+		s.pointNameAt(s.source...)
+		s.do(s.source[0], "## Return to the old data", 0)
+		_, err = c.Producer(client.ProducerOptions{}).Send(within(s.T), &client.Message{Topic: "orders", Body: []byte("third")})
+		noError(s.T, err)
+		s.wantOrders(s.source[0], "first", "third")
 	})
 }
 
