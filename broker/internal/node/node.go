@@ -159,7 +159,7 @@ type Node struct {
 	// TailMayBeLost says that the log may lack records that clients have seen: the machine crashed, a backup was
 	// restored, or a repair cut the log. It is valid after Start.
 	TailMayBeLost bool
-	// Origin is sites.Promoted, PromotedBy010 or Restored if no broker has led since that event. It is valid after Start.
+	// Origin names a promotion or a restore, as package sites defines, if no broker has led since. It is valid after Start.
 	Origin string
 
 	secret   []byte    // of Key

@@ -161,8 +161,8 @@ func (s *Stopped) Promote(ctx context.Context, goneSince time.Time, p Promotion)
 	} else if err := s.writeOldSite(p.Source); err != nil {
 		return err
 	}
-	cutFile := journal.CutFile(s.dir)
-	if err := errors.Join(durable.WriteFile(cutFile, []byte(sites.Promoted)), fileowner.Inherit(cutFile)); err != nil {
+	cutFile, origin := journal.CutFile(s.dir), sites.PromotedIn(uint32(journal.EpochAt(time.Now())))
+	if err := errors.Join(durable.WriteFile(cutFile, []byte(origin)), fileowner.Inherit(cutFile)); err != nil {
 		return err
 	}
 	if err := os.Remove(markPath(s.dir)); err != nil {

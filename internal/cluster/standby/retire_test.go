@@ -90,6 +90,26 @@ func TestOnlyANewerSiteWithTheSameKeyStopsABroker(t *testing.T) {
 	})
 }
 
+func TestAbandonedPromotionCannotStopTheSiteThatHasReturned(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		old := newSite(t)
+		r := newStandby(old)
+		old.crash()
+		r.stop()
+		s, err := OpenStopped(r.dir)
+		must(t, err)
+		must(t, errors.Join(s.Promote(t.Context(), time.Now(), ofSource), s.Close()))
+
+		old.start()
+		must(t, old.cancelMove(true))
+		time.Sleep(time.Hour)
+		if log := startSite(t, r.dir).tellFor(old.dialRaw); !strings.Contains(log, "to a newer one") {
+			t.Errorf("the first start of the promoted broker has logged:\n%s", log)
+		}
+		must(t, trySend(t, old.Client, 10*time.Second))
+	})
+}
+
 func TestSourceConfirmsOnlyOnePromotionAsComplete(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		source := newSite(t)

@@ -12,6 +12,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
@@ -28,9 +30,20 @@ const Grace = 15 * time.Second
 // The contents of journal.CutFile that tell the next leader where its data comes from.
 const (
 	Promoted      = "replaced\n"
-	PromotedBy010 = "promoted\n" // version 0.10 wrote this without --retire-source
+	promotedBy010 = "promoted\n" // version 0.10 wrote this without --retire-source
 	Restored      = "restored\n"
 )
+
+// PromotedIn is Promoted with the epoch of the promotion, which becomes the number of the site. The epoch of the first
+// start could outrank a return to the old data that has happened in between.
+func PromotedIn(epoch uint32) string { return fmt.Sprintf("%s%d\n", Promoted, epoch) }
+
+// ParsePromotion reports whether the contents of journal.CutFile come from a promotion. epoch is 0 if they have none.
+func ParsePromotion(origin string) (epoch uint32, isPromoted bool) {
+	rest, isPromoted := strings.CutPrefix(origin, Promoted)
+	n, _ := strconv.ParseUint(strings.TrimSpace(rest), 10, 32)
+	return uint32(n), isPromoted || origin == promotedBy010
+}
 
 // Facts are the state of a site.
 type Facts struct {

@@ -2,6 +2,7 @@ package backups
 
 import (
 	"bytes"
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -103,12 +104,12 @@ func (sb *Standbys) storeFacts(change func(*sites.Facts)) (err error) {
 // the lock.
 func (sb *Standbys) TakeOver() (hasStandbys bool) {
 	err := sb.changeFacts(journal.ForSettling, func(f *sites.Facts) {
-		switch sb.Origin {
-		case sites.Promoted, sites.PromotedBy010:
-			f.Renumber(sb.State.Epoch)
+		switch epoch, isPromoted := sites.ParsePromotion(sb.Origin); {
+		case isPromoted:
+			f.Renumber(cmp.Or(epoch, sb.State.Epoch))
 			f.Resume(sb.Lease.Now())
 			f.Standbys = nil
-		case sites.Restored:
+		case sb.Origin == sites.Restored:
 			f.Standbys = nil
 		}
 	})
