@@ -164,7 +164,9 @@ func restore(ctx context.Context, data string, tell func(Progress), options []Re
 	if err == nil {
 		err = r.check(m)
 	}
+	origin := sites.Restored
 	if err == nil && slices.Contains(options, NewIdentity) {
+		origin = sites.Promoted // as for a drill, the original's move does not bind another cluster
 		err = ReplaceKey(filepath.Join(data, restoringName))
 	}
 	if err != nil {
@@ -173,7 +175,7 @@ func restore(ctx context.Context, data string, tell func(Progress), options []Re
 	if err := waitForEpoch(r); err != nil {
 		return nil, errors.Join(err, r.clear())
 	}
-	return m, r.moveIntoPlace()
+	return m, r.moveIntoPlace(origin)
 }
 
 // checkEmpty refuses a data directory that contains anything but the remains of an interrupted restore.
@@ -344,14 +346,14 @@ func AwaitEpoch(ctx context.Context, after time.Time) error {
 	return nil
 }
 
-// moveIntoPlace moves the restored files into the data directory, the key last.
-func (r *restorer) moveIntoPlace() error {
+// moveIntoPlace moves the restored files into the data directory, the key last. origin is for journal.CutFile.
+func (r *restorer) moveIntoPlace(origin string) error {
 	from := filepath.Join(r.data, restoringName)
 	if err := madefile.Write(from); err != nil {
 		return err
 	}
 	// Clients may know of records that are newer than the backup.
-	if err := durable.WriteFile(journal.CutFile(from), []byte(sites.Restored)); err != nil {
+	if err := durable.WriteFile(journal.CutFile(from), []byte(origin)); err != nil {
 		return err
 	}
 	for _, path := range []string{from, filepath.Join(r.data, lockName)} {

@@ -16,13 +16,13 @@ import (
 )
 
 // backUp makes a backup, and returns a function that starts a broker on a restored copy.
-func (s *site) backUp() (restore func() *site) {
+func (s *site) backUp(options ...backup.RestoreOption) (restore func() *site) {
 	saved := testdir.New(s.t)
 	_, err := backup.ToDirectory(s.t.Context(), s.Client, saved, backup.Options{})
 	must(s.t, err)
 	return func() *site {
 		data := filepath.Join(testdir.New(s.t), "data")
-		_, err = backup.FromDirectory(s.t.Context(), saved, data, nil)
+		_, err = backup.FromDirectory(s.t.Context(), saved, data, nil, options...)
 		must(s.t, err)
 		return startSite(s.t, data)
 	}
@@ -78,6 +78,16 @@ func TestRestoredBackupOfAMovedSourceStaysMoved(t *testing.T) {
 		}
 		must(t, restored.cancelMove(true))
 		restored.send(1)
+	})
+}
+
+func TestTestSystemFromTheBackupOfAMovedSourceServes(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		source := newSite(t)
+		newStandby(source)
+		source.move()
+		restored := source.backUp(backup.NewIdentity)()
+		must(t, trySend(t, restored.Client, 10*time.Second))
 	})
 }
 
