@@ -78,6 +78,8 @@ type ScheduleInfo struct {
 // nothing, so a program can call PutSchedule at every start. New times count from now, and a paused schedule stays
 // paused. The user needs the right to manage the topic. Deleting the topic deletes the schedule.
 //
+// With shards, put the schedule on every shard, because it ticks only on the shard of its name.
+//
 // Errors: ErrInvalid, with the reason; ErrTooLarge; ErrTopicNotFound; a StatusError with LIMIT_EXCEEDED if the broker
 // has too many schedules; ErrOutcomeUnknown if the answer was lost, in which case the call can be repeated.
 func (c *Client) PutSchedule(ctx context.Context, s Schedule, o PutScheduleOptions) (PutScheduleResult, error) {
