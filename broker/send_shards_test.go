@@ -34,7 +34,7 @@ func TestAShardRefusesOnlyTheKeysOfOtherShards(t *testing.T) {
 	with := func(name, value string) []codec.Property { return []codec.Property{{Name: name, Value: value}} }
 	accepted := []codec.Message{
 		{}, {Key: own}, {OrderKey: own, Key: other, UniqueKey: other}, replacing(own, time.Hour, ""),
-		{OrderKey: other, UniqueKey: codec.RetryKeyPrefix + "7"},
+		{OrderKey: other, UniqueKey: codec.RetryKeyPrefix + codec.NewMessageID(1, 64).String() + " 7"},
 		{OrderKey: keyOfShard("b", codec.GatewayQueuePrefix)},
 		{UniqueKey: keyOfShard("b", "id#"), Properties: with(codec.PropertyGatewayBorn, "1 host")},
 		{Key: other, Properties: with(codec.PropertyGeneratedKey, other)},
@@ -43,7 +43,7 @@ func TestAShardRefusesOnlyTheKeysOfOtherShards(t *testing.T) {
 	refused := []codec.Message{
 		{OrderKey: other, Key: own}, {Key: other, UniqueKey: "any"}, {UniqueKey: token}, replacing(token, time.Hour, ""),
 		{Key: other, Delayed: true, DeliverAt: 1000},
-		{UniqueKey: keyOfShard("b", "order#")},
+		{UniqueKey: keyOfShard("b", "order#")}, {UniqueKey: keyOfShard("b", "dead letter alert ")},
 		{Key: other, UniqueKey: "another-id#1", Properties: with(codec.PropertyGatewayBorn, "1 host")},
 		{Key: other, Properties: with(codec.PropertyGeneratedKey, "the key of another message")},
 	}

@@ -59,13 +59,24 @@ const (
 	PropertyGatewayBorn = "leasemq-rmq-born"
 	// GatewayQueuePrefix begins the order key that stands for a queue of RocketMQ.
 	GatewayQueuePrefix = "rocketmq-queue-"
-	// RetryKeyPrefix begins the unique key of a dead letter that is retried in another topic.
+	// RetryKeyPrefix begins the unique key of a dead letter that is retried in another topic. Its id and token follow.
 	RetryKeyPrefix = "dead letter "
 )
 
+// isRetryKey checks the id too, because a user's own key can begin with the same words.
+func isRetryKey(key []byte) bool {
+	rest, ok := bytes.CutPrefix(key, []byte(RetryKeyPrefix))
+	if !ok {
+		return false
+	}
+	id, _, _ := bytes.Cut(rest, []byte(" "))
+	_, err := ParseMessageID(string(id))
+	return err == nil
+}
+
 // FitsAnyShard reports whether a message is a retry, or whether leasemq has made up its routing key.
 func (v *View) FitsAnyShard(routingKey []byte) bool {
-	if bytes.HasPrefix(v.UniqueKey, []byte(RetryKeyPrefix)) || bytes.HasPrefix(v.OrderKey, []byte(GatewayQueuePrefix)) {
+	if isRetryKey(v.UniqueKey) || bytes.HasPrefix(v.OrderKey, []byte(GatewayQueuePrefix)) {
 		return true
 	}
 	hasGatewayKey := len(v.OrderKey)+len(v.Key) == 0 && bytes.IndexByte(v.UniqueKey, '#') > 0
