@@ -246,8 +246,9 @@ func (a *app) delayReschedule() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "reschedule --topic T ID (--delay D | --at TIME)",
 		Short: "Change the due time of a delayed message",
-		Long:  "Changes the due time of a delayed message and prints its new ID. The old ID is no longer valid.",
-		Args:  oneArgument("the ID of a delayed message, as delay list shows it"),
+		Long: `Changes the due time of a delayed message and prints its new ID. The old ID is no longer valid.
+A time that is more than a minute in the past is refused. --delay 0 delivers the message at once.`,
+		Args: oneArgument("the ID of a delayed message, as delay list shows it"),
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
 			id, err := client.ParseDelayedID(args[0])
 			if err != nil {
@@ -266,7 +267,7 @@ func (a *app) delayReschedule() *cobra.Command {
 	}
 	c.Flags().StringVar(&topic, "topic", "", "topic of the message")
 	f.addDelay(c, "new delay, counted from now")
-	f.addAt(c)
+	f.addAt(c, errors.New("that is in the past. To deliver the message at once, use --delay 0"))
 	c.MarkFlagRequired("topic")
 	c.MarkFlagsMutuallyExclusive("delay", "at")
 	c.MarkFlagsOneRequired("delay", "at")

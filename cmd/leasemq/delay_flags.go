@@ -24,13 +24,13 @@ type delayFlags struct {
 
 const atHelp = "`TIME` at which to deliver: " + momentHelp
 
-// longPast is how far in the past --at must be to cause a warning. A script may have read the clock a moment ago.
+// longPast is how far in the past --at must be to look like a mistake. A script may have read the clock a moment ago.
 const longPast = time.Minute
 
 func (f *delayFlags) add(c *cobra.Command) {
 	flags := c.Flags()
 	f.addDelay(c, "delay before the messages become ready")
-	f.addAt(c)
+	f.addAt(c, nil) // a refusal would lose the message of a script that runs late
 	flags.Func("delay-level", "delay as a `LEVEL` from 1 to 18, for 1s 5s 10s 30s 1m 2m ... 10m 20m 30m 1h 2h",
 		func(s string) (err error) {
 			if f.level, err = strconv.Atoi(s); err != nil || f.level < 1 || f.level > client.DelayLevels {
@@ -69,8 +69,8 @@ func (d *delayTime) Set(s string) error {
 }
 
 // addAt adds --at. It rejects an empty value, such as an unset variable in a script, which would make the messages
-// ready at once.
-func (f *delayFlags) addAt(c *cobra.Command) {
+// ready at once. A time that is long past causes the error ifPast, or a note if that is nil.
+func (f *delayFlags) addAt(c *cobra.Command, ifPast error) {
 	c.Flags().Func("at", atHelp, func(s string) (err error) {
 		now := time.Now()
 		if f.at, err = parseMoment(s, now); err != nil {
@@ -81,6 +81,9 @@ func (f *delayFlags) addAt(c *cobra.Command) {
 		}
 		understood := f.at.In(now.Location()).Format(time.RFC3339)
 		if now.Sub(f.at) > longPast {
+			if ifPast != nil {
+				return ifPast
+			}
 			fmt.Fprintf(c.ErrOrStderr(), "leasemq: --at %s is %s, which is past: the message is ready at once\n",
 				s, understood)
 		} else if !strings.Contains(s, "-") && strings.Contains(s, ":") { // a time of day without a date

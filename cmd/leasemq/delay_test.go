@@ -69,7 +69,7 @@ func TestDelayedMessagesFromTheShell(t *testing.T) {
 		b.crash()
 		b.start()
 		same(day, moved, week)
-		at(t, b, "", "delay", "reschedule", "--topic", "t", day, "--at", "2020-01-01 12:00") // which is now
+		at(t, b, "", "delay", "reschedule", "--topic", "t", day, "--delay", "0")
 
 		for _, c := range []struct {
 			args string
@@ -97,6 +97,7 @@ func TestDelayedMessagesFromTheShell(t *testing.T) {
 			{"send --topic t --at=", exitUsage, "a time like"},
 			{"send --topic t --delay-level 0", exitUsage, "1 to 18"},
 			{"delay reschedule --at= --topic t " + week, exitUsage, "a time like"},
+			{"delay reschedule --at 1999-12-24 --topic t " + week, exitUsage, "--delay 0"},
 			{"send --topic t --delay 1s --delay-level 1", exitUsage, "none of the others"},
 		} {
 			r := leasemq(t, strings.NewReader("x"), append(strings.Fields(c.args), "--addr", b.Addr)...)
@@ -177,18 +178,13 @@ func TestUnixSecondsFromTheShell(t *testing.T) {
 			t.Errorf("listed from a second later on: %s", got)
 		}
 		later := tomorrow.Add(time.Hour)
-		id, _, _ = strings.Cut(at(t, b, "", "delay", "reschedule", "--topic", "t", id, "--at", strconv.FormatInt(later.Unix(), 10)).stdout, " ")
+		at(t, b, "", "delay", "reschedule", "--topic", "t", id, "--at", strconv.FormatInt(later.Unix(), 10))
 		if got := due(tomorrow); got != later.Format(time.RFC3339) {
 			t.Errorf("after reschedule due is %q, not %v", got, later)
 		}
-		for _, args := range [][]string{{"send", "--topic", "t"}, {"delay", "reschedule", "--topic", "t", id}} {
-			for typed, understood := range map[string]string{"2020-01-01T12:00:00Z": "2020-01-01T", "1600000000": "2020-09-13T"} {
-				if r := at(t, b, "x\n", append(args, "--at", typed)...); !strings.Contains(r.stderr, "--at "+typed+" is "+understood) || !strings.Contains(r.stderr, "ready at once") {
-					t.Errorf("%v --at %s says %q", args, typed, r.stderr)
-				}
-				if args[0] == "delay" {
-					break // the message is delivered
-				}
+		for typed, understood := range map[string]string{"2020-01-01T12:00:00Z": "2020-01-01T", "1600000000": "2020-09-13T"} {
+			if r := at(t, b, "x\n", "send", "--topic", "t", "--at", typed); !strings.Contains(r.stderr, "--at "+typed+" is "+understood) || !strings.Contains(r.stderr, "ready at once") {
+				t.Errorf("--at %s says %q", typed, r.stderr)
 			}
 		}
 		if r := at(t, b, "x\n", "send", "--topic", "t", "--at", strconv.FormatInt(time.Now().Unix(), 10)); strings.Contains(r.stderr, "past") {
