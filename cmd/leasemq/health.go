@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"strings"
 
@@ -65,6 +66,9 @@ func (a *app) askHealth(ctx context.Context, url string) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return err
+	}
+	if host := request.URL.Hostname(); host == "" || net.ParseIP(host).IsUnspecified() {
+		request.Host = "localhost" // with any other name, the broker would hide its reasons as from a remote caller
 	}
 	// This client uses no proxy. It skips verification because the broker's certificate need not name the loopback
 	// address, and the request contains no secret.

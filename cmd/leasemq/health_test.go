@@ -1,10 +1,14 @@
 package main
 
 import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
 	"github.com/leasemq/leasemq/internal/testing/testdir"
+	"github.com/leasemq/leasemq/internal/web/webport"
 )
 
 func TestHealth(t *testing.T) {
@@ -28,6 +32,21 @@ func TestHealth(t *testing.T) {
 	}
 	if r := leasemq(t, nil, "health"); r.code != exitError || r.stdout != "" {
 		t.Errorf("without a broker: exit code %d, %s%s", r.code, r.stdout, r.stderr)
+	}
+}
+
+// Only a local caller learns why the broker is in its state.
+func TestHealthIsALocalCallerOfAPortOnAllAddresses(t *testing.T) {
+	t.Parallel()
+	server := httptest.NewServer(webport.Proxies(nil).Resolve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprint(w, "remote: ", webport.IsRemote(r))
+	})))
+	defer server.Close()
+	for _, host := range []string{"0.0.0.0", ""} {
+		addr := strings.Replace(server.Listener.Addr().String(), "127.0.0.1", host, 1)
+		if r := leasemq(t, nil, "health", "--http", addr); r.stdout != "remote: false\n" {
+			t.Errorf("--http %s: %s%s", addr, r.stdout, r.stderr)
+		}
 	}
 }
 
