@@ -240,6 +240,7 @@ func TestCommandsSpareWhatArrivesDuringTheirQuestion(t *testing.T) {
 		{"group reset --to latest --drop-dead N", 0, dead, "have died since the question", 2},
 		{"topic purge N", 0, ready, "That has changed", 2},
 		{"group delete N", 0, dead, "That has changed", 2},
+		{"group filter N --topic N --tag y", 0, ready, "That has changed", 2},
 	} {
 		t.Run(x.command, func(t *testing.T) {
 			name := fmt.Sprint("n", i)

@@ -104,8 +104,19 @@ func (a *app) changeFilter(ctx context.Context, c *client.Client, group, topic s
 			excluded = a.countExcluded(ctx, c, group, topic, o.Tags)
 		}
 	}
-	if excluded != nil && excluded.String() != "" && !o.DryRun && !yes && isTerminal(a.stdin) && isTerminal(a.stderr) {
-		if err := a.confirm(ctx, fmt.Sprintf("%s would skip %s. Change the filter", group, excluded)); err != nil {
+	if excluded != nil && !o.DryRun && !yes && isTerminal(a.stdin) && isTerminal(a.stderr) {
+		isStale := false
+		err := a.confirmLoss(ctx, "Change the filter", func() string {
+			if isStale {
+				excluded = a.countExcluded(ctx, c, group, topic, o.Tags)
+			}
+			isStale = true
+			if excluded.String() == "" {
+				return ""
+			}
+			return fmt.Sprintf("%s would skip %s.", group, excluded)
+		})
+		if err != nil {
 			return err
 		}
 	}

@@ -39,3 +39,23 @@ func TestResetRepeatsNoJobThatWasDoneDuringItsQuestion(t *testing.T) {
 		t.Errorf("%s jobs come again", question.Again)
 	}
 }
+
+func TestResetRefusesToSkipAnOldJobByRepeatingANewOne(t *testing.T) {
+	w := startWork(t)
+	var question struct{ Ticket string }
+	w.Act("reset", url.Values{"group": {"cards"}, "to": {"latest"}, "dry": {"1"}}, http.StatusOK, &question)
+	if _, err := w.Client.Producer(client.ProducerOptions{}).Send(t.Context(), &client.Message{Topic: "payments"}); err != nil {
+		t.Fatal(err)
+	}
+	batch, err := w.Holder.Pop(t.Context(), client.PopOptions{Topic: "payments", Max: 2, Await: consoletest.Patience})
+	if err != nil || len(batch.Deliveries) != 2 {
+		t.Fatalf("%+v, %v", batch, err)
+	}
+	if _, err := w.Holder.Ack(t.Context(), batch.Deliveries...); err != nil { // the older w.Leased stays open
+		t.Fatal(err)
+	}
+	w.Act("reset", url.Values{"group": {"cards"}, "ticket": {question.Ticket}}, http.StatusConflict, nil)
+	if rows := w.Rows("ready", url.Values{"group": {"cards"}}); len(rows) != 0 {
+		t.Errorf("%d done jobs are ready again", len(rows))
+	}
+}

@@ -321,7 +321,7 @@ func refuse(w http.ResponseWriter, err error) {
 		errors.Is(err, client.ErrScheduleNotFound), errors.Is(err, client.ErrStepNotFound):
 		code = http.StatusNotFound
 	case errors.Is(err, client.ErrNotLeased), errors.Is(err, client.ErrRenewLimit), errors.Is(err, client.ErrAlreadyDelivered), errors.Is(err, client.ErrNotPending),
-		errors.Is(err, client.ErrNotRetrying), errors.Is(err, client.ErrNotDead):
+		errors.Is(err, client.ErrNotRetrying), errors.Is(err, client.ErrNotDead), errors.Is(err, summary.ErrResetChanged):
 		code = http.StatusConflict
 	case isNameTaken(err), errors.Is(err, client.ErrSignalTooLate), errors.Is(err, client.ErrSignalTooEarly), errors.Is(err, client.ErrJobEnded):
 		code = http.StatusConflict
