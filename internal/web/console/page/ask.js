@@ -46,7 +46,7 @@ export async function askInParts(path, query, signal, each) {
   if (!response.headers.get("Content-Type")?.startsWith("application/jsonl")) return each(await answer(response));
   await checkUser(response);
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-  for (let rest = "", chunk; !(chunk = await reader.read()).done;) {
+  for (let rest = "", chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
     const lines = (rest + chunk.value).split("\n");
     rest = lines.pop();
     for (const part of lines.map((line) => JSON.parse(line))) {

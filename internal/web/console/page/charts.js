@@ -133,7 +133,10 @@ function roundSpan(seconds) {
   return seconds ? `${Number((seconds / size).toFixed(2))} ${unit}` : "0";
 }
 
-const redraw = () => [...made ?? [], ofTask].forEach((chart) => chart?.plot.redraw(false));
+function redraw() {
+  for (const chart of [...made ?? [], ofTask]) chart?.plot.redraw(false);
+}
+
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", redraw);
 new MutationObserver(redraw).observe(document.documentElement, { attributeFilter: ["data-theme"] });
 

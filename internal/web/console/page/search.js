@@ -27,7 +27,8 @@ addEventListener("hashchange", () => { if (current?.at !== location.hash) stop()
 // start begins a search. Its rows arrive in parts, and each part has the page shown again.
 function start(query) {
   stop();
-  const s = current = { at: location.hash, request: new AbortController(), rows: [], read: "0", stored: "0", running: true };
+  const s = { at: location.hash, request: new AbortController(), rows: [], read: "0", stored: "0", running: true };
+  current = s;
   const show = () => { if (s === current) { s.changed = true; renew(); } };
   askInParts("search", { ...query, live: 1 }, s.request.signal, (part) => {
     const found = part.rows.length > 0 || !s.topics;
