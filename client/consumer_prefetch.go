@@ -43,7 +43,7 @@ type prefetchFacts struct {
 	maxInFlight  int           // the group's limit on leases per queue
 	isDrained    bool          // the latest pop got less than it asked for, so the next one waits at the broker
 	isKeyed      bool          // the group has key rules
-	isRated      bool          // the group or one of its keys may have a rate
+	isRated      bool          // the broker forbids prefetching, because of a rate or of fairness
 	isRevoked    bool          // all workers are busy, and the broker has taken their jobs or a prefetched one away
 }
 

@@ -163,18 +163,26 @@ func TestPrefetchedKeysMoveOnFromALongJobInOrder(t *testing.T) {
 	})
 }
 
-func TestPrefetchingHardlyDelaysASmallTenant(t *testing.T) {
+// If the quick tenant's jobs were prefetched, they would count as leased, and the slow tenant would get as many.
+func TestSlowTenantGetsOnlyItsShareBesideAQuickOne(t *testing.T) {
 	inKeyedFleet(t, client.GroupOptions{Fair: true}, func(t *testing.T, k *keyedFleet) {
-		k.send(1000, "big")
-		if most := mostHeld(k.addConsumer(2, false, lasting(time.Millisecond)), 100*time.Millisecond); most <= 4 {
-			t.Errorf("the consumer has held at most %d jobs", most)
-		}
-		sentAt := time.Now()
+		const workers = 8
+		k.send(2000, "quick")
+		k.addConsumer(workers, false, func(key string) time.Duration {
+			if key == "slow" {
+				return time.Minute
+			}
+			return time.Millisecond
+		})
+		time.Sleep(50 * time.Millisecond)
+		k.send(workers, "slow")
+		time.Sleep(100 * time.Millisecond)
 		k.send(1, "small")
-		time.Sleep(time.Second)
-		if took := k.startsOf("small")[0].Sub(sentAt); took > 30*time.Millisecond {
-			t.Errorf("the small tenant's job has started after %v", took)
+		time.Sleep(30 * time.Millisecond)
+		if slow, small := len(k.startsOf("slow")), len(k.startsOf("small")); slow == workers || small == 0 {
+			t.Errorf("the slow tenant has %d of %d handlers, and the small tenant has started %d jobs", slow, workers, small)
 		}
+		time.Sleep(3 * time.Minute)
 	})
 }
 

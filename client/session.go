@@ -80,7 +80,7 @@ type Session struct {
 	maxInvisible     time.Duration // the longest lease that the group allows
 	maxInFlight      int           // the group's lease limit per queue; 0 if the broker does not report it
 	byKey            atomic.Bool   // the group orders or limits messages by key
-	mayHaveRates     atomic.Bool   // the group or a key has a rate, or the broker does not say
+	mayHaveRates     atomic.Bool   // the group is fair, it or a key has a rate, or the broker does not say
 	collecting       atomic.Bool   // a free worker of its consumer waits for a batch to fill
 	reclaimed        []Reclaimed
 	slots            popSlots

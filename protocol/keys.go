@@ -7,7 +7,7 @@ const (
 	KeysNotTold KeyUse = 0 // the answer omits the field, because the connection lacks FeatureByKey
 	KeysUnused  KeyUse = 1
 	KeysUsed    KeyUse = 2 // the client must not prefetch
-	KeysUnrated KeyUse = 3 // the rules have no rate, so the client may prefetch briefly; only with FeatureUnratedKeys
+	KeysUnrated KeyUse = 3 // there is no rate and no fairness, so the client may prefetch briefly; only with FeatureUnratedKeys
 )
 
 // SetKeyLimitRequest sets the limits of one order key in a group, which override the group's limits. The answer has no

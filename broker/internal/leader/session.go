@@ -200,6 +200,9 @@ func (ss *sessions) keyUseOf(group uint32, features uint64) protocol.KeyUse {
 		return protocol.KeysUnused
 	case features&protocol.FeatureUnratedKeys == 0 || ss.State.Leases.HasRates(group):
 		return protocol.KeysUsed
+	case ss.State.Leases.IsFair(group):
+		// A quick key's prefetched jobs would count as leased. A slow key would get as many, and so take every handler.
+		return protocol.KeysUsed
 	}
 	return protocol.KeysUnrated
 }
