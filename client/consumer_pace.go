@@ -27,6 +27,7 @@ type pace struct {
 	bytes       int           // the average body size in the latest non-empty pop
 	pausedUntil time.Time     // nothing is prefetched before this time
 	drained     bool          // the latest pop returned fewer messages than requested
+	loneKey     string        // the order key of the latest non-empty pop, if that pop had one message
 	full        bool          // the latest pop returned the maximum number of messages
 	slowCommits bool          // the latest pop may have waited for a slow commit
 	extraTime   time.Duration // how much work is prefetched beyond prefetchTime because of slow commits
@@ -109,6 +110,17 @@ func (p *pace) popped(n int, deliveries []*Delivery) {
 	}
 	p.full = len(deliveries) == protocol.MaxPopMessages
 	p.drained = len(deliveries) < n && bytes < protocol.MaxPopBytes/2
+}
+
+// poppedByKey follows popped in a group with key rules. A pop for one worker is always full, but it shows no backlog if it
+// has the same key as the previous one. Otherwise each job of a lone key would cost a second, empty pop.
+func (p *pace) poppedByKey(deliveries []*Delivery) {
+	if len(deliveries) == 1 {
+		key := deliveries[0].OrderKey()
+		p.drained, p.loneKey = p.drained || key != "" && key == p.loneKey, key
+	} else if len(deliveries) > 1 {
+		p.loneKey = ""
+	}
 }
 
 // numSlowCalls returns how many handler calls have been running for limit or longer.

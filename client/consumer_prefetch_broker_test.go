@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"sync"
 	"testing"
@@ -183,6 +184,27 @@ func TestSlowTenantGetsOnlyItsShareBesideAQuickOne(t *testing.T) {
 			t.Errorf("the slow tenant has %d of %d handlers, and the small tenant has started %d jobs", slow, workers, small)
 		}
 		time.Sleep(3 * time.Minute)
+	})
+}
+
+func TestOneKeyCostsOnePopPerJob(t *testing.T) {
+	inKeyedFleet(t, client.GroupOptions{Ordered: true}, func(t *testing.T, k *keyedFleet) {
+		const jobs = 100
+		k.send(jobs, "only")
+		r := k.addConsumer(1, true, lasting(100*time.Microsecond))
+		time.Sleep(5 * time.Second)
+		stats, err := k.admin.Stats(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		pops := stats[slices.IndexFunc(stats, func(s client.Stat) bool { return s.Name == "requests_pop" })].Value
+		if started := len(k.startsOf("only")); started != jobs || pops > jobs+jobs/10 {
+			t.Errorf("%d jobs have started after %d pops", started, pops)
+		}
+		k.send(10, numberedKeys(40)...)
+		if most := mostHeld(r, time.Second); most < 10 {
+			t.Errorf("with more keys, the consumer has held at most %d jobs", most)
+		}
 	})
 }
 
