@@ -24,7 +24,8 @@ const Penalty = time.Second
 
 const (
 	slotsOfUser, slotsOfHost = 2, 10
-	// The loopback has more slots, because all local programs and the clients of an undeclared proxy share the address.
+	// The loopback has more slots, because all local programs share the address. So has the unspecified address, which
+	// stands for all clients of an undeclared proxy on this machine.
 	slotsOfLocalUser, slotsOfLoopback = 16, 24
 	// maxChecks limits the slow checks of all addresses, which cost CPU time. No single address can reach it.
 	maxChecks = 32
@@ -56,7 +57,7 @@ func (c Caller) pools() pools {
 	addr, _ := netip.ParseAddrPort(c.Addr) // the zero address has the zero prefix
 	ip := addr.Addr().Unmap()
 	host, user := hostOf(ip), maphash.String(nameSeed, c.User)
-	if ip.IsLoopback() && !c.Proxied {
+	if (ip.IsLoopback() || ip.IsUnspecified()) && !c.Proxied {
 		return pools{{host, user, slotsOfLocalUser}, {host, 0, slotsOfLoopback}}
 	}
 	return pools{{host, user, slotsOfUser}, {host, 0, slotsOfHost}}

@@ -15,6 +15,7 @@ func TestHostsAndTheirSlots(t *testing.T) {
 		{Addr: "[fe80::1%eth0]:1"}: "fe80::/64 2 10", {Addr: ""}: "invalid Prefix 2 10",
 		{Addr: "127.0.0.1:1"}: "127.0.0.0/8 16 24", {Addr: "127.0.0.1:0", Proxied: true}: "127.0.0.0/8 2 10",
 		{Addr: "127.8.9.10:1"}: "127.0.0.0/8 16 24", {Addr: "[::1]:1"}: "127.0.0.0/8 16 24",
+		{Addr: "0.0.0.0:0"}: "0.0.0.0/32 16 24", {Addr: "0.0.0.0:0", Proxied: true}: "0.0.0.0/32 2 10",
 	} {
 		ps := c.pools()
 		if got := fmt.Sprint(ps[0].host, ps[0].slots, ps[1].slots); got != want {

@@ -48,11 +48,12 @@ func (p Proxies) Resolve(next http.Handler) http.Handler {
 		if isProxied {
 			client = p.clientOf(client, strings.Join(hops, ","))
 		}
-		if client.IsLoopback() && hasPassedProxy(r) {
-			client, isProxied = unknownClient, true
+		isUnknown := client.IsLoopback() && hasPassedProxy(r)
+		if isUnknown {
+			client = unknownClient
 		}
-		if isProxied {
-			r = r.WithContext(context.WithValue(r.Context(), proxiedKey{}, true))
+		if isProxied || isUnknown {
+			r = r.WithContext(context.WithValue(r.Context(), proxiedKey{}, isProxied))
 			r.RemoteAddr = netip.AddrPortFrom(client, 0).String()
 		}
 		next.ServeHTTP(w, r)
@@ -93,5 +94,5 @@ func (p Proxies) clientOf(peer netip.Addr, hops string) netip.Addr {
 
 // CallerOf returns the sender of a request, for the limit on logins.
 func CallerOf(r *http.Request) loginlimit.Caller {
-	return loginlimit.Caller{Addr: r.RemoteAddr, Proxied: r.Context().Value(proxiedKey{}) != nil}
+	return loginlimit.Caller{Addr: r.RemoteAddr, Proxied: r.Context().Value(proxiedKey{}) == true}
 }
