@@ -319,6 +319,10 @@ func TestARenderWithoutTheClusterInventsNoSecret(t *testing.T) {
 			t.Errorf("%s: %v", values, err)
 		}
 	}
+	// A plain dry run renders in the same way, but its release may keep the generated Secrets.
+	if _, err := helm(t, "nodes=1", "template"); !strings.Contains(fmt.Sprint(err), "--dry-run=server") {
+		t.Errorf("a dry run: %v", err)
+	}
 }
 
 // kubectl applies hooks as ordinary objects, and does not run a Job again.

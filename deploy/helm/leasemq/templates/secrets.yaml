@@ -14,7 +14,7 @@
 {{- range $wanted }}
 {{- $advice = printf "%s\n- with the key %q in %s" $advice .key .value }}
 {{- end }}
-{{- fail (print "without access to the cluster, each render would replace the secrets of the previous one. See docs/kubernetes.md#render-the-chart, and name a Secret" $advice) }}
+{{- fail (print "without access to the cluster, each render would replace the secrets of the previous one. For a dry run, pass --dry-run=server. Otherwise see docs/kubernetes.md#render-the-chart, and name a Secret" $advice) }}
 {{- end }}
 {{- range $wanted }}
 {{- $existing := lookup "v1" "Secret" $.Release.Namespace (print (include "leasemq.fullname" $) .suffix) }}
