@@ -175,7 +175,8 @@ func (r *resetLine) words() string {
 func (a *app) resetGroup(ctx context.Context, c *client.Client, group string, f *resetFlags) error {
 	var preview []client.ResetQueue // what the user has confirmed
 	call := func(o client.ResetOptions) ([]client.ResetQueue, error) {
-		ctx, cancel := context.WithTimeout(ctx, a.timeout)
+		// A confirmed reset may need a request for each queue, and must not stop halfway.
+		ctx, cancel := context.WithTimeout(ctx, a.timeout*time.Duration(max(len(preview), 1)))
 		defer cancel()
 		if preview != nil {
 			return summary.ResetAsPreviewed(ctx, c, group, f.to.at, o, preview)
