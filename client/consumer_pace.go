@@ -51,6 +51,9 @@ func (r *consumerRun) notePopTime(room popRoom, commitWait time.Duration) {
 	if room.await > 0 || !p.slowCommits {
 		extra = min(extra, p.extraTime)
 	}
+	if r.byKey() { // the group may have got its rules during slow commits
+		extra = 0
+	}
 	shrinks := extra < p.extraTime
 	p.slowCommits, p.extraTime = commitWait > 0 && r.opts.Prefetch == 0 && !r.byKey(), extra
 	if shrinks { // the buffered messages may be due for release earlier

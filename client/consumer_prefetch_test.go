@@ -41,3 +41,17 @@ func TestPrefetchLimit(t *testing.T) {
 		}
 	}
 }
+
+func TestAKeyRuleEndsTheLongHorizonOfSlowCommits(t *testing.T) {
+	r := &consumerRun{opts: &ConsumerOptions{Workers: 1}, session: new(Session)}
+	r.keeper.r = r
+	for range 2 {
+		r.notePopTime(popRoom{}, time.Second)
+	}
+	before := r.pace.maxWait()
+	r.session.byKey.Store(true)
+	r.notePopTime(popRoom{}, time.Second)
+	if after := r.pace.maxWait(); before <= time.Second || after != maxPrefetchWait {
+		t.Errorf("a message may wait for %v before the rule, and for %v after it", before, after)
+	}
+}

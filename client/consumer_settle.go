@@ -145,7 +145,8 @@ func (q *settler) expectsMore() bool {
 	case n < fullRequest && len(r.buffer) >= fullRequest:
 		return true
 	case n < fullRequest && perJob >= slowJobWaits*gatherOutcomesFor && perJob <= time.Duration(r.numBusyWorkers)*gatherOutcomesFor:
-		return true
+		// Under a low limit on leases, the next job would start that much later.
+		return r.session != nil && r.session.maxInFlight/prefetchShare >= fullRequest
 	}
 	// Under a low limit on leases, the next pop may need these acks.
 	return r.pace.full && r.session != nil &&

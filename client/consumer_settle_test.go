@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -455,19 +456,21 @@ func TestShutdownDoesNotWaitForMoreOutcomes(t *testing.T) {
 func TestAckOfASlowJobWaitsOnlyWhileAnotherIsAboutToEnd(t *testing.T) {
 	const each = 10 * time.Millisecond
 	for name, c := range map[string]struct {
-		others int
-		byKey  bool
-		wait   time.Duration
+		others   int
+		byKey    bool
+		inFlight uint32
+		wait     time.Duration
 	}{
 		"a lone job":    {},
 		"a few others":  {others: 8},
 		"many others":   {others: 16, wait: gatherOutcomesFor},
 		"a key follows": {others: 16, byKey: true},
+		"few leases":    {others: 16, inFlight: 17},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, b *fakeBroker) {
 				s := stageFor(t, b, ConsumerOptions{Workers: 20, Prefetch: -1})
-				s.byKey = c.byKey
+				s.byKey, s.inFlight = c.byKey, cmp.Or(c.inFlight, protocol.MaxInFlightPerQueue)
 				s.run(func(_ context.Context, d *Delivery) error {
 					if text(d) == "other" {
 						time.Sleep(each)
