@@ -4,10 +4,11 @@
 //
 // # The index
 //
-// The Index is a priority queue. New entries go into a heap in memory. When the heap grows too large, the entries that
-// are not due soon are written to a run, which is a file sorted by due time. The next entry is the earliest among the
-// top of the heap and the next entry of each run. When there are too many runs, some are merged. Ten million entries
-// thus take about 40 files, and a few KiB of memory per file.
+// The Index is a priority queue. New entries go into a heap in memory, which a search turns into a sorted slice
+// (memoryQueue). When the heap grows too large, the entries that are not due soon are written to a run, which is a file
+// sorted by due time. The next entry is the earliest among the top of the heap and the next entry of each run. When there
+// are too many runs, some are merged. Ten million entries thus take about 40 files, and a few KiB of memory per file. A
+// file that was searched also takes 16 bytes per block (searchCache).
 //
 // The entry of a recalled message stays until it is due, or until a sweep or a merge removes it (sweep.go). The caller
 // must therefore ask the Table whether each entry that it takes is still pending. Duplicates are thus harmless, and
