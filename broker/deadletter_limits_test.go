@@ -182,6 +182,46 @@ func TestDamagedAttemptsAreToldOnce(t *testing.T) {
 	}
 }
 
+// The copier tries four times per second, and would read a whole slice and report its damage each time.
+func TestDeadLettersAreNotReadWhileTheDiskHasNoRoomForCopies(t *testing.T) {
+	var log logtest.Buffer
+	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
+	r := newRig(t, func(o *Options) {
+		o.FS, o.SegmentBytes, o.RingBytes, o.Logger = disk, 64<<10, 256<<10, slog.New(slog.NewTextHandler(&log, nil))
+	})
+	c := r.dial()
+	session := c.limited("g", protocol.GroupRules{MaxFailures: 1})
+	body := strings.Repeat("b", 8<<10)
+	for _, text := range []string{body, "a damaged body"} {
+		c.sendBodies("jobs", text)
+		c.failOnce(session, "jobs", "no money")
+	}
+	r.fill(c, "old", 8)
+	r.commit()
+	path := mmaplog.SegmentPath(r.o.Dir, 0)
+	segment, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	segment[strings.Index(string(segment), "a damaged body")]++
+	if err := os.WriteFile(path, segment, 0); err != nil {
+		t.Fatal(err)
+	}
+	disk.full.Store(true)
+	req := &protocol.SendRequest{Topic: "old", Queue: protocol.AnyQueue, Messages: [][]byte{encoded(t, body)}}
+	for n := 0; c.call(protocol.OpSend, 0, req).Status == protocol.OK; n++ {
+		if n == 400 {
+			t.Fatal("sends were never refused")
+		}
+	}
+	for range 4 {
+		r.e.leader().CopyDeadLetters()
+	}
+	if n := strings.Count(log.String(), "a dead letter cannot be copied"); n > 1 {
+		t.Errorf("the damage is reported %d times", n)
+	}
+}
+
 // TestDeadLettersAreDroppedOnAFullDisk: all of them, however many there are; and the broker answers meanwhile.
 func TestDeadLettersAreDroppedOnAFullDisk(t *testing.T) {
 	t.Parallel()

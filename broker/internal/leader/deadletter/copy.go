@@ -153,7 +153,8 @@ func (d *Copier) uncopied(slot uint32) (rows []node.MessageRow, group string) {
 	sub := d.State.Leases.At(slot)
 	topicSlot, _ := d.State.Topics.WithID(sub.Topic)
 	topic, group := d.State.Topics.Name(topicSlot), d.State.Sessions.GroupName(sub.Group)
-	if !IsTopic(topic) && !d.ensureDeadTopic(group) {
+	smallCopy := journal.Need{Bytes: 2 * node.SmallRecordBytes, Disk: journal.ForMessages}
+	if !IsTopic(topic) && (!d.ensureDeadTopic(group) || d.Tx.Admit(smallCopy) != nil) {
 		return nil, group
 	}
 	d.State.Leases.EachUnpublished(slot, func(q uint16, letter lease.DeadLetter) bool {
