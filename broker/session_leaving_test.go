@@ -137,6 +137,24 @@ func TestAJobThatStopsItsWorkersWaitsAndBecomesDeadAlone(t *testing.T) {
 	}
 }
 
+func TestTheAbandonedPopOfALeavingWorkerGetsNoJob(t *testing.T) {
+	f := newFleet(t, protocol.GroupRules{}, "job")
+	for attempt := range 3 {
+		m, p, waited := f.awaitJob()
+		if waited != 0 || p.Rows[0].Attempt != uint32(attempt+1) {
+			t.Fatalf("after %d interruptions, the job has waited %v, and is %+v", attempt, waited, p.Rows[0])
+		}
+		waiting := popRequest(m.session, "jobs", 1)
+		waiting.AwaitMs = 20_000
+		abandoned := m.start(protocol.OpPop, 0, waiting)
+		m.leave()
+		shutdowns["it releases them"](m, p)
+		if status := m.wait(abandoned).Status; status == protocol.OK {
+			t.Fatal("the leaving worker has got its job again")
+		}
+	}
+}
+
 func TestTheWaitOfAnInterruptedJobEndsBeforeItsStartDeadline(t *testing.T) {
 	f := newFleet(t, protocol.GroupRules{})
 	f.greeted().send("jobs", codec.Message{Properties: []codec.Property{{Name: codec.PropertyStartWithin, Value: "30000"}}})
