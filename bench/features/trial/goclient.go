@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -23,7 +24,9 @@ func (t *trial) handle(ctx context.Context, d *client.Delivery) (err error) {
 	job := numberOf(body)
 	switch t.action {
 	case sleep:
-		time.Sleep(5*time.Millisecond + randomFor(job, 10*time.Millisecond))
+		// Most jobs are quick and a few are slow: the times are exponential, with a mean of 10 ms.
+		share := 1 - randomFor(job, time.Second).Seconds()
+		time.Sleep(time.Duration(-math.Log(share) * float64(10*time.Millisecond)))
 	case setResult:
 		must(d.SetResult(body))
 	case emit:
