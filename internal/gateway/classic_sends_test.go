@@ -126,7 +126,7 @@ func TestEachSendOfOneMessageObjectIsStored(t *testing.T) {
 func TestRetriesOfAnUnconfirmedSendAreStoredOnce(t *testing.T) {
 	inWorld(t, func(w *world, g *testGateway) {
 		c, closing := g.classicClient(), g.classicClient()
-		c.sendBodies("before")
+		c.sendBodies("creates the topic", "reads its queues")
 		w.stopBroker()
 		w.wantResponse(closing.trySend("once", "DELAY=2", "queueId", 1), noResponse, "")
 		closing.conn.Close()
@@ -137,7 +137,7 @@ func TestRetriesOfAnUnconfirmedSendAreStoredOnce(t *testing.T) {
 		w.startBroker()
 		w.wantResponse(<-second, remoting.Unavailable, "later send")
 		w.wantSuccess(<-third)
-		g.wantStored("before", "once")
+		g.wantStored("creates the topic", "reads its queues", "once")
 	})
 }
 
@@ -275,5 +275,19 @@ func TestOnlyClientsThatCanDecodeIPv6AddressesGetThem(t *testing.T) {
 				w.Errorf("release %d got the system flag %#x, want %#x", release, got, want)
 			}
 		}
+	})
+}
+
+func TestRetryOnAnotherConnectionIsStoredOnceInATopicThatIsNewToTheGateway(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		c, closing := g.classicClient(), g.classicClient()
+		c.sendBodies("before")
+		w.stopBroker()
+		w.wantResponse(closing.trySend("once", ""), noResponse, "")
+		retry := c.beginSend("once", "")
+		synctest.Wait()
+		w.startBroker()
+		w.wantSuccess(<-retry)
+		g.wantStored("before", "once")
 	})
 }

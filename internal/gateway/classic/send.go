@@ -103,11 +103,13 @@ func (r *request) forward() error {
 	if err != nil {
 		return err
 	}
+	// The next call can wait for the broker, so a retry on another connection could overtake this send there.
+	attempt := g.sends.begin(r, topic, queue, messages[0])
 	hasTotalOrder, err := r.upstream.HasTotalOrder(g.Running, broker, topic)
 	if err != nil {
+		g.sends.finish(attempt, func(bool) (confirmed bool) { return false })
 		return err
 	}
-	attempt := g.sends.begin(r, topic, queue, messages[0])
 	if queue = attempt.queue; hasTotalOrder {
 		queue = 0
 	}
