@@ -9,9 +9,10 @@ import (
 //go:embed go.mod
 var goMod string
 
-// oldestSafeGRPC is the oldest release without a known vulnerability. Earlier ones leak the context of each call that a
-// tap handle refuses, which the gateway does before a client has authenticated.
-const oldestSafeGRPC = "v1.84.1"
+// oldestSafeGRPC is the oldest release without a known vulnerability or deadlock. 1.85.0 leaks the context of each call
+// that a tap handle refuses, which the gateway does before a client has authenticated. Earlier releases stop reading a
+// connection with more than 100 queued control items, which can block both of its ends forever.
+const oldestSafeGRPC = "v1.85.1"
 
 // lastHarmlessNet is the last release of golang.org/x/net whose golang.org/x/crypto has the package openpgp. With a later
 // one, a program that imports that package and golang.org/x/net stops compiling until it adds another module.

@@ -172,7 +172,7 @@ type testGateway struct {
 }
 
 func (w *world) startGateway(edit func(*Options)) *testGateway {
-	g := &testGateway{w: w, listener: bufconn.Listen(64 << 10)}
+	g := &testGateway{w: w, listener: bufconn.Listen(32 << 10)}
 	o := Options{Addr: "broker", Plaintext: true, Create: true, Logger: slog.New(slog.NewTextHandler(g, nil))}
 	o.Client.Dialer = func(ctx context.Context, addr string) (net.Conn, error) { return g.track(w.dial(ctx, addr)) }
 	if edit != nil {

@@ -3,6 +3,9 @@ package gateway
 import (
 	"context"
 	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -131,5 +134,36 @@ func TestGuesserCannotTellARightSecretFromAWrongOne(t *testing.T) {
 		shop.sendBodies("on a connection that has used the key")
 		time.Sleep(2 * time.Second)
 		guesser.sendBodies("after the penalty")
+	})
+}
+
+// Each end of a gRPC connection stops reading while too many control items wait for its writer. If that limit is below
+// the number of calls and both sockets are full, neither end ever reads again.
+func TestThousandSendersOnOneConnectionWithSmallBuffersGetAnswers(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		const senders, sendsEach = 1000, 5
+		c := g.client("shop")
+		c.sendBodies("creates the topic")
+		var sending sync.WaitGroup
+		var unanswered atomic.Int32
+		for range senders {
+			var messages []*wire.Message
+			for range sendsEach {
+				messages = append(messages, c.message(strings.Repeat("x", 1800)))
+			}
+			sending.Go(func() {
+				for _, m := range messages {
+					answer := new(wire.SendReply)
+					err := c.try("SendMessage", &wire.SendRequest{Messages: []*wire.Message{m}}, answer)
+					if err != nil || answer.Status.GetCode() != wire.Code_OK {
+						unanswered.Add(1)
+					}
+				}
+			})
+		}
+		sending.Wait()
+		if n := unanswered.Load(); n > 0 {
+			w.Errorf("%d sends were not confirmed", n)
+		}
 	})
 }
