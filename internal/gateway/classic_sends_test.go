@@ -126,7 +126,7 @@ func TestEachSendOfOneMessageObjectIsStored(t *testing.T) {
 func TestRetriesOfAnUnconfirmedSendAreStoredOnce(t *testing.T) {
 	inWorld(t, func(w *world, g *testGateway) {
 		c, closing := g.classicClient(), g.classicClient()
-		c.sendBodies("creates the topic", "reads its queues")
+		c.sendBodies("before")
 		w.stopBroker()
 		w.wantResponse(closing.trySend("once", "DELAY=2", "queueId", 1), noResponse, "")
 		closing.conn.Close()
@@ -137,7 +137,7 @@ func TestRetriesOfAnUnconfirmedSendAreStoredOnce(t *testing.T) {
 		w.startBroker()
 		w.wantResponse(<-second, remoting.Unavailable, "later send")
 		w.wantSuccess(<-third)
-		g.wantStored("creates the topic", "reads its queues", "once")
+		g.wantStored("before", "once")
 	})
 }
 
@@ -287,6 +287,25 @@ func TestRetryOnAnotherConnectionIsStoredOnceInATopicThatIsNewToTheGateway(t *te
 		retry := c.beginSend("once", "")
 		synctest.Wait()
 		w.startBroker()
+		w.wantSuccess(<-retry)
+		g.wantStored("before", "once")
+	})
+}
+
+func TestRetryOnTheSameConnectionIsStoredOnceInATopicThatIsNewToTheGateway(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		c := g.classicClient()
+		c.sendBodies("before")
+		w.stopBroker()
+		first := c.beginSend("once", "")
+		for i := range 20 { // each waits for the broker, which meanwhile confirms the first attempt
+			c.beginSend("other", "", "topic", fmt.Sprint("other-", i))
+		}
+		time.Sleep(requestTimeout)
+		retry := c.beginSend("once", "")
+		synctest.Wait()
+		w.startBroker()
+		w.wantResponse(<-first, remoting.Unavailable, "later send")
 		w.wantSuccess(<-retry)
 		g.wantStored("before", "once")
 	})

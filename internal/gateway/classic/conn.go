@@ -49,7 +49,7 @@ type conn struct {
 	reading     context.Context // ends when no more requests are read
 	stopReading context.CancelFunc
 	waiting     *semaphore.Weighted // the requests that will be answered later, except the pulls of consumers
-	sends       chan *request
+	sends       chan *queuedSend
 	queuedBytes *semaphore.Weighted
 	// Until this time in Unix nanoseconds, the client may seem silent only because its requests wait behind its sends.
 	unreadUntil atomic.Int64
@@ -71,7 +71,7 @@ func newConn(g *Gateway, stream, socket net.Conn) *conn {
 	c := &conn{
 		g: g, stream: stream, socket: socket, from: socket.RemoteAddr().String(),
 		waiting: semaphore.NewWeighted(maxWaiting), consumers: map[consumerKey]*consumer{},
-		sends: make(chan *request, maxQueuedSends), queuedBytes: semaphore.NewWeighted(maxQueuedBytes),
+		sends: make(chan *queuedSend, maxQueuedSends), queuedBytes: semaphore.NewWeighted(maxQueuedBytes),
 	}
 	c.peer.init()
 	c.broadcasts.peeks, c.broadcasts.starts = semaphore.NewWeighted(parallelPeeks), map[consumerKey]*broadcastStart{}

@@ -22,6 +22,9 @@ import (
 // connectTimeout is below the clients' default timeout of 3 s, so that they learn why a send has failed.
 const connectTimeout = 2500 * time.Millisecond
 
+// The approximate memory of a parsed message and of each of its strings, apart from their contents.
+const messageOverheadBytes, stringOverheadBytes = 512, 32
+
 var shortSendFields = map[string]string{
 	"topic": "b", "queueId": "e", "sysFlag": "f", "bornTimestamp": "g", "flag": "h",
 	"properties": "i", "maxReconsumeTimes": "l", "batch": "m",
@@ -39,12 +42,27 @@ func (r *request) sendField(name string) string {
 	return shortSendFields[name]
 }
 
-func (r *request) sizeBytes() int64 {
-	size := len(r.Body) + len(r.Remark)
-	for _, field := range r.Fields {
-		size += len(field[0]) + len(field[1])
+// queuedSend is a send that has been parsed and recorded, but not yet passed to the broker.
+type queuedSend struct {
+	*request
+	topic    string
+	messages []*bridge.Message
+	attempt  *sendAttempt
+}
+
+// sizeBytes estimates the memory of the send. A send that exceeds maxQueuedBytes is queued alone.
+func (s *queuedSend) sizeBytes() int64 {
+	size := 0
+	for _, m := range s.messages {
+		size += messageOverheadBytes + len(m.Body) + len(m.ID) + len(m.Tag)
+		for _, key := range m.Keys {
+			size += stringOverheadBytes + len(key)
+		}
+		for name, value := range m.Properties {
+			size += 2*stringOverheadBytes + len(name) + len(value)
+		}
 	}
-	return int64(size)
+	return min(int64(size), maxQueuedBytes)
 }
 
 // send queues a send, so that a slow broker does not hold up the commits on the same connection. If the queue is full,
@@ -58,6 +76,12 @@ func (r *request) send() error {
 		return r.succeed(sendResponse(0, make([]client.SendResult, 1)), nil)
 	}
 	c.hasSent.Store(true)
+	s, err := r.accept(topic)
+	if errors.Is(err, errRequestReply) {
+		return r.logRefusal(err)
+	} else if err != nil {
+		return err
+	}
 	unreadUntil := c.unreadUntil.Swap(math.MaxInt64)
 	defer func() {
 		if time.Since(r.began) > watchInterval {
@@ -65,56 +89,61 @@ func (r *request) send() error {
 		}
 		c.unreadUntil.Store(unreadUntil)
 	}()
-	if c.queuedBytes.Acquire(c.g.Running, r.sizeBytes()) != nil || c.waiting.Acquire(c.g.Running, 1) != nil {
+	if c.queuedBytes.Acquire(c.g.Running, s.sizeBytes()) != nil || c.waiting.Acquire(c.g.Running, 1) != nil {
 		return errShuttingDown
 	}
-	c.sends <- r
+	c.sends <- s
 	return nil
 }
 
-// forwardSends passes the sends of a connection to the broker in order, without waiting for their results.
-func (c *conn) forwardSends() {
-	for r := range c.sends {
-		size := r.sizeBytes()
-		if err := r.forward(); err != nil {
-			if errors.Is(err, errRequestReply) {
-				r.logRefusal(err)
-			}
-			r.fail(err)
-			c.waiting.Release(1)
-		}
-		c.queuedBytes.Release(size)
-	}
-}
-
-// forward stores the messages of a send, or none of them if one is invalid. Unless it fails, it sees to the response.
-func (r *request) forward() error {
-	g, topic := r.conn.g, r.Fields.Get(r.sendField("topic"))
+// accept parses a send, and refuses all of its messages if one is invalid. It records the send before that waits for
+// anything, because the gateway could otherwise confirm an attempt while its retry is still unnoticed in a queue.
+func (r *request) accept(topic string) (*queuedSend, error) {
 	queue := r.number(r.sendField("queueId"), -1, writeQueues-1)
 	if queue < 0 {
 		queue = rand.Int64N(writeQueues)
 	}
 	messages, err := r.parseSend()
 	if err := cmp.Or(bridge.CheckTopic(topic), err); err != nil {
-		return err
+		return nil, err
 	}
-	transactional := messages[0].Transactional
+	r.Fields, r.Body = nil, nil
+	return &queuedSend{r, topic, messages, r.conn.g.sends.begin(r, topic, queue, messages[0])}, nil
+}
+
+// forwardSends passes the sends of a connection to the broker in order, without waiting for their results.
+func (c *conn) forwardSends() {
+	for s := range c.sends {
+		size := s.sizeBytes()
+		if err := s.forward(); err != nil {
+			c.g.sends.finish(s.attempt, func(bool) (confirmed bool) {
+				s.fail(err)
+				return false
+			})
+			c.waiting.Release(1)
+		}
+		c.queuedBytes.Release(size)
+	}
+}
+
+// forward passes the messages of a send to the broker. Unless it fails, it sees to the response.
+func (s *queuedSend) forward() error {
+	r, g, topic, attempt := s.request, s.conn.g, s.topic, s.attempt
+	transactional := s.messages[0].Transactional
 	broker, err := r.connect(topic, transactional)
 	if err != nil {
 		return err
 	}
-	// The next call can wait for the broker, so a retry on another connection could overtake this send there.
-	attempt := g.sends.begin(r, topic, queue, messages[0])
 	hasTotalOrder, err := r.upstream.HasTotalOrder(g.Running, broker, topic)
 	if err != nil {
-		g.sends.finish(attempt, func(bool) (confirmed bool) { return false })
 		return err
 	}
-	if queue = attempt.queue; hasTotalOrder {
+	queue := attempt.queue
+	if hasTotalOrder {
 		queue = 0
 	}
-	stored := make([]*client.Message, len(messages))
-	for i, m := range messages {
+	stored := make([]*client.Message, len(s.messages))
+	for i, m := range s.messages {
 		m.OrderKey, m.Sender = bridge.QueueKey(topic, queue), strconv.FormatUint(attempt.nonce+uint64(i), 16)
 		if m.ID == "" { // the Go client gives the messages of a batch no ids
 			m.ID = fmt.Sprintf("%016X%016X", attempt.nonce, i)
@@ -125,7 +154,6 @@ func (r *request) forward() error {
 		}
 		stored[i].Topic = topic
 	}
-	r.Fields, r.Body = nil, nil
 	sendAll(g.Running, broker.Producer, stored, func(results []client.SendResult) {
 		defer r.conn.waiting.Release(1)
 		r.answerSend(attempt, topic, transactional, results)
