@@ -168,6 +168,16 @@ func (l *ledger) contest(group, topic string) {
 	}
 }
 
+// overtakeLostGrants notes that acked may have settled its message in the given epoch. A pop is answered before its grant
+// is flushed. If a crash has lost a later grant of the message, the broker accepts either receipt, and refuses the other.
+func (l *ledger) overtakeLostGrants(acked *heldLease, epoch uint32) {
+	for _, x := range l.held {
+		if x.body == acked.body && x.session.group == acked.session.group && uint32(x.token>>32) < epoch {
+			x.over = true
+		}
+	}
+}
+
 // granted checks a row that a pop, or the beginning of a session, has given, and notes it.
 func (l *ledger) granted(t *trial, s *knownSession, topic, body string, row *protocol.LeaseRow) {
 	t.t.Helper()

@@ -334,6 +334,45 @@ func (t *trial) cuts() func(epoch uint32) uint64 {
 	}
 }
 
+// TestFirstAckWinsIfACrashHasLostTheSecondGrant fixes a history that TestCrashesAnywhere meets only rarely.
+func TestFirstAckWinsIfACrashHasLostTheSecondGrant(t *testing.T) {
+	t.Parallel()
+	x := newTrial(t, 1, mmaplog.IOStaged, mmaplog.SyncAlways)
+	x.drops = false
+	if err := x.begin(); err != nil {
+		t.Fatal(err)
+	}
+	x.found()
+	x.send("t0", 1)
+	s := x.consumer("g0")
+	first, _ := x.pop(s, "t0", 1, false)
+	x.advance(10 * time.Second)
+	x.commit()
+	beforeSecondGrant := x.disk.Clone()
+	second, _ := x.pop(s, "t0", 1, false)
+	if len(first) != 1 || len(second) != 1 {
+		t.Fatalf("the pops returned %d and %d messages, want one each", len(first), len(second))
+	}
+	x.disk.Freeze()
+	x.end()
+	x.o.FS = beforeSecondGrant.Kill()
+	if err := x.begin(); err != nil {
+		t.Fatal(err)
+	}
+	defer x.end()
+	x.greet()
+
+	if results, _ := x.ack(s, first...); results[0].Status != protocol.OK {
+		t.Fatalf("the ack of the first grant got %s", results[0].Status)
+	}
+	for range 50 { // each check acks a random third of the leases that the ledger believes to be held
+		x.checkHeld(x)
+	}
+	if results, _ := x.ack(s, second...); results[0].Status != protocol.AlreadySettled {
+		t.Errorf("the ack of the lost grant got %s, want ALREADY_SETTLED", results[0].Status)
+	}
+}
+
 // TestAStartThatDied: wherever the disk stops during a start, the next one serves, also within the same second, and when the record of the epoch
 // is the first of a new segment.
 func TestAStartThatDied(t *testing.T) {

@@ -578,6 +578,9 @@ func (t *trial) ack(s *knownSession, some ...*heldLease) ([]protocol.SettleResul
 		if known == nil {
 			known = &settledMessage{lease: x}
 		}
+		if !ok || res.Results[i].Status == protocol.OK {
+			t.overtakeLostGrants(x, t.e.Epoch())
+		}
 		switch {
 		case !ok:
 			t.settled[key] = known
