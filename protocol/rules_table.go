@@ -257,7 +257,7 @@ var Rules = []Rule{
 	},
 	{
 		Number: 25, Name: "move within", Flag: "move-within", Default: defaultMoveMs, Least: 100, Most: MaxInvisibleMs,
-		Meaning:   "in an assigned group, how long a consumer has to hand over a queue",
+		Meaning:   "in an assigned group, how long a consumer has to give up a queue that is reassigned",
 		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.MoveMs }),
 	},
 	{

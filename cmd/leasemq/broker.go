@@ -59,7 +59,7 @@ at once without losing anything that it has confirmed.
 The broker logs to standard error. Clients can connect once it has logged "listening on ADDR".
 
 With --node, --cluster and --cluster-secret-file, the broker is one node of a cluster. Clients can
-then use the address of any node. At SIGTERM, a leader first hands the lead over to another node.
+then use the address of any node. At SIGTERM, a leader first transfers the leadership to another node.
 
 Every flag can also be set in a configuration file, or in an environment variable such as
 LEASEMQ_LOG_LEVEL; see 'leasemq config --help'. SIGHUP reloads the file.`,

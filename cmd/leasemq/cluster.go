@@ -132,14 +132,15 @@ type transferLine struct {
 func (a *app) clusterTransfer() *cobra.Command {
 	return &cobra.Command{
 		Use:   "transfer [NODE]",
-		Short: "Pass the lead to another node",
-		Long: `Passes the lead to NODE, or to the healthiest follower, and waits until the new leader answers. A node
-that reports a sick disk is refused. Clients reconnect by themselves, and sessions and leases survive.
+		Short: "Transfer the leadership to another node",
+		Long: `Transfers the leadership to NODE, or to the healthiest follower, and waits until the new leader
+answers. A node that reports a sick disk is refused. Clients reconnect by themselves, and sessions and
+leases survive.
 
 Commits pause for up to 5 s while the follower catches up. If it cannot, the command fails and says why,
 and the leader stays. The election itself takes about seven flushes, which matters only on slow disks.
 
-A leader that gets SIGTERM passes the lead on by itself, so a restart does not need this command.`,
+A leader that gets SIGTERM transfers the leadership by itself, so a restart does not need this command.`,
 		Example: "  leasemq cluster transfer b --addr a:7650,b:7650,c:7650",
 		Args:    cobra.MatchAll(cobra.MaximumNArgs(1), checkNodeNames),
 		RunE: a.connects(func(ctx context.Context, c *client.Client, args []string) error {

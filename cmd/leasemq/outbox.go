@@ -33,7 +33,7 @@ refuses a parameter that asks for security that it cannot provide, such as gssen
 
 Several relays may run. One is active, and the others stand by. The relay waits through outages of the database
 and of the broker. It exits with 1 if, at its start, either refuses the login, or a table or a privilege is
-missing. SIGTERM or SIGINT lets it finish its batches and hand over to another relay.
+missing. SIGTERM or SIGINT lets it finish its batches, and another relay then becomes active.
 
 With --shards, each row goes to the shard of its key. The rows of a shard that is down wait, and the others flow.
 

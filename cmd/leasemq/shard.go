@@ -34,8 +34,7 @@ The command checks every shard before it changes one. Without --force, it refuse
   - a schedule would move to a shard that lacks it, or on which it differs in being paused;
   - a shard of the stored list is neither in LIST nor in --leaving.
 
-Shards of 0.10 that have a name, and get their first list together, lose no keys. If the command is
-interrupted, run it again.`
+If the command is interrupted, run it again.`
 
 func (a *app) shardSetCommand() *cobra.Command {
 	var change shardlist.Change

@@ -129,7 +129,7 @@ func (n *instance) watchDisks() {
 	}
 	if own >= noSends && hasRoom && time.Since(n.lead.handedOver) > transferTime && n.handOver(canStoreMore) {
 		n.lead.handedOver = time.Now()
-		n.r.logger.Warn("this node passes the lead on because of its disk", "disk", "nearly full")
+		n.r.logger.Warn("this node transfers the leadership because of its disk", "disk", "nearly full")
 	}
 }
 

@@ -244,7 +244,7 @@ func (f *follower) finish(ctx context.Context, final uint64, moved bool) error {
 	if err := f.saveFinal(final, moved); err != nil {
 		return err
 	}
-	f.logger.Info("the source has handed over, and the copy is complete", "lasting", moved)
+	f.logger.Info("the source has moved, and the copy is complete", "lasting", moved)
 	return nil
 }
 
