@@ -10,7 +10,7 @@
 //     it is full, or when it has been idle for a second and the tails exceed [Options.TailBytes]. The stored block then
 //     stays in the cache while there is room.
 //   - The loader reads the blocks that were looked up and are not in memory.
-//   - The sweeper deletes obsolete files.
+//   - The file remover (sweeper in identifiers) deletes obsolete files.
 //
 // Any goroutine may call Read, Search, Repair, Sync, Kick and Stats, but not under the journal lock. The first four may
 // block.

@@ -10,7 +10,7 @@
 // are too many runs, some are merged. Ten million entries thus take about 40 files, and a few KiB of memory per file. A
 // file that was searched also takes 16 bytes per block (searchCache).
 //
-// The entry of a recalled message stays until it is due, or until a sweep or a merge removes it (sweep.go). The caller
+// The entry of a recalled message stays until it is due, or until pruning or a merge removes it (prune.go). The caller
 // must therefore ask the Table whether each entry that it takes is still pending. Duplicates are thus harmless, and
 // only a missing entry loses a message. These invariants prevent that:
 //
@@ -69,11 +69,11 @@ type Options struct {
 	MaxRuns int
 	FS      mmaplog.FS // nil means the operating system's file system
 	Logger  *slog.Logger
-	// Pending sets keep[i] to whether the message numbers[i] is still pending. Merges and sweeps remove the other
+	// Pending sets keep[i] to whether the message numbers[i] is still pending. Merging and pruning remove the other
 	// entries. Pending may take the journal lock, but must not call the index. If it is nil, all entries are kept.
 	Pending func(numbers []uint64, keep []bool)
-	// Live returns the number of pending messages, from which the index learns when a sweep is due. It may take the
-	// journal lock. If Live is nil or known is false, there are no sweeps.
+	// Live returns the number of pending messages, from which the index learns when pruning is due. It may take the
+	// journal lock. If Live is nil or known is false, nothing is pruned.
 	Live func() (messages uint64, known bool)
 	// OnRoom is called when Room changes from false to true. It must not block or call the index.
 	OnRoom func()
@@ -101,7 +101,7 @@ type Index struct {
 	raw   []byte // buffer for reading blocks
 	dirty bool   // memory holds entries that the tail files lack
 
-	deadAfterSweep uint64 // the lowest estimate of the dead entries since the last sweep; guarded by mu
+	deadAfterPrune uint64 // the lowest estimate of the dead entries since the last pruning; guarded by mu
 
 	gap atomic.Pointer[gap] // why entries may be missing, or nil if the index is complete
 

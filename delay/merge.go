@@ -124,7 +124,7 @@ func (x *Index) pickMergeSources(kind Kind) (sources []source) {
 	}
 	for _, r := range files {
 		r.readers++
-		r.mostlyDead = false // the merge is optional, so a failure, as on a full disk, waits for the next sweep
+		r.mostlyDead = false // the merge is optional, so a failure, as on a full disk, waits for the next pruning
 		sources = append(sources, source{run: r, at: r.done, pinned: r})
 	}
 	return sources

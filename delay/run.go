@@ -32,7 +32,7 @@ type run struct {
 	flushed   bool     // the file is durable
 	badBlocks []uint64 // numbers of the blocks that could not be read
 
-	mostlyDead bool // a sweep has asked for a merge of the run
+	mostlyDead bool // pruning has asked for a merge of the run
 
 	window   []Entry // cache of the file's entries, beginning at the index windowAt
 	windowAt uint64

@@ -21,7 +21,7 @@ func (x *Index) WorkDue() bool {
 	if x.writing.Load() || x.merging.Load() {
 		return false
 	}
-	_, sweepDue := x.sweepDue()
+	_, pruneDue := x.pruneDue()
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	now := x.statsLocked()
@@ -38,14 +38,14 @@ func (x *Index) WorkDue() bool {
 			}
 		}
 	}
-	return sweepDue
+	return pruneDue
 }
 
 // Work removes dead entries, deletes finished runs, writes oversized heaps to new runs, and merges runs if there are
 // too many. It may wait for the disk for a long time. A step that another call is already performing is skipped. After
 // an error no entry is lost, and the next call tries again.
 func (x *Index) Work(ctx context.Context) error {
-	x.sweep()
+	x.prune()
 	if err := x.MakeRoom(ctx); err != nil {
 		return err
 	}

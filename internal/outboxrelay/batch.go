@@ -50,7 +50,7 @@ func (r *Relay) serve(ctx context.Context, topic string) {
 		case err != nil && ctx.Err() == nil:
 			sleep(ctx, r.options.topicPause)
 		case more:
-		case failing && ctx.Err() == nil: // sweeps use the database for at most half of the time
+		case failing && ctx.Err() == nil: // scans use the database for at most half of the time
 			sleep(ctx, min(max(b.bypass.took, pollInterval), r.options.topicPause))
 		default:
 			return
@@ -120,7 +120,7 @@ func (r *Relay) send(ctx context.Context, b *batch) (more bool, err error) {
 
 	p := &b.bypass
 	if p.failures != nil && p.began.IsZero() {
-		if err := r.beginSweep(ctx, p); err != nil {
+		if err := r.beginScan(ctx, p); err != nil {
 			return false, fmt.Errorf("cannot read them: %w", err)
 		}
 	}

@@ -59,7 +59,7 @@ func TestRelay(t *testing.T) {
 			"a new password needs no restart":                changedPassword,
 			"a shard that is down delays no other":           shardThatIsDown,
 			"a row of another shard is kept for its relay":   relayWithoutShards,
-			"no row overtakes one behind a sweep":            rowBehindASweep,
+			"no row overtakes one behind a scan":             rowBehindAScan,
 			"a silent first host is passed":                  silentHost,
 			"the server ends a slow query":                   slowQuery,
 			"the application's URL is accepted":              urlOfApplication,

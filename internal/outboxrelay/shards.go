@@ -41,18 +41,18 @@ func (r *Relay) targetOf(m *client.Message) int {
 }
 
 // bypass is how a topic's rows flow while some shards cannot take theirs. Those rows stay at the front of the table, so the
-// relay reads past them, in sweeps from the first row to the last. A shard gets no row from its failure until the next sweep,
+// relay reads past them, in bypass scans from the first row to the last. A shard gets no row from its failure until the next scan,
 // which keeps the order of its keys.
 //
-// A sweep ends at the highest id that existed when it began. A newer row could follow one of its key that has committed
-// behind the sweep's position.
+// A scan ends at the highest id that existed when it began. A newer row could follow one of its key that has committed
+// behind the scan's position.
 type bypass struct {
 	failures []shardFailure // by target; nil if no shard is bypassed
 
-	began        time.Time     // of the sweep; zero between two sweeps
-	after, until int64         // the ids of the rows that the sweep has yet to read
-	skipped      bool          // the sweep has left rows in the table
-	took         time.Duration // of the last sweep
+	began        time.Time     // of the scan; zero between two scans
+	after, until int64         // the ids of the rows that the scan has yet to read
+	skipped      bool          // the scan has left rows in the table
+	took         time.Duration // of the last scan
 }
 
 type shardFailure struct {
@@ -78,7 +78,7 @@ func (p *bypass) unread() (after, until int64) {
 	return p.after, p.until
 }
 
-// advance moves the sweep past the row lastID, and ends it unless there are more rows.
+// advance moves the scan past the row lastID, and ends it unless there are more rows.
 func (p *bypass) advance(lastID int64, more bool) {
 	switch {
 	case more:
@@ -90,8 +90,8 @@ func (p *bypass) advance(lastID int64, more bool) {
 	}
 }
 
-// beginSweep tries the shards again that may have recovered, and begins a sweep if any is left.
-func (r *Relay) beginSweep(ctx context.Context, p *bypass) (err error) {
+// beginScan tries the shards again that may have recovered, and begins a scan if any is left.
+func (r *Relay) beginScan(ctx context.Context, p *bypass) (err error) {
 	for i, f := range p.failures {
 		switch to := r.targets[i]; {
 		case f.err == nil || time.Now().Before(f.retryAt) || !clienthook.Of(to.client).IsUp():

@@ -124,8 +124,8 @@ func relayWithoutShards(t *testing.T, a *shop) {
 	s.b.expectBodies("t", onB...)
 }
 
-// A sweep must not read a row that is newer than itself, because an earlier row of that key may have committed behind it.
-func rowBehindASweep(t *testing.T, s *shop) {
+// A scan must not read a row that is newer than itself, because an earlier row of that key may have committed behind it.
+func rowBehindAScan(t *testing.T, s *shop) {
 	table, err := Open(s.url, nil)
 	must(t, err)
 	defer table.Close()
@@ -135,7 +135,7 @@ func rowBehindASweep(t *testing.T, s *shop) {
 	first := s.begin()
 	s.add(first, "t", "k", "first")
 	s.add(s.db, "t", "", "waits")
-	must(t, r.beginSweep(t.Context(), &b.bypass))
+	must(t, r.beginScan(t.Context(), &b.bypass))
 	_, lastID, more, err := r.read(t.Context(), b)
 	must(t, err)
 	b.bypass.advance(lastID, more)
@@ -143,6 +143,6 @@ func rowBehindASweep(t *testing.T, s *shop) {
 	must(t, first.Commit())
 	s.add(s.db, "t", "k", "second")
 	if jobs, _, more, err := r.read(t.Context(), b); len(jobs) > 0 || more || err != nil {
-		t.Errorf("the sweep goes on with %d rows; more: %v, error: %v", len(jobs), more, err)
+		t.Errorf("the scan goes on with %d rows; more: %v, error: %v", len(jobs), more, err)
 	}
 }

@@ -51,7 +51,7 @@ func (t *Table) Declare(key Key, r *protocol.DeclareTasksRequest, digest [sha256
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.withdraw(r.Session, nowMs)
-	t.sweep(nowMs)
+	t.removeExpired(nowMs)
 	l := t.lists[listKey{key, digest}]
 	if l == nil {
 		if len(t.lists) == maxLists {

@@ -22,7 +22,7 @@ type Report struct {
 func (t *Table) Keys(nowMs int64) []Key {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.sweep(nowMs)
+	t.removeExpired(nowMs)
 	return slices.Collect(maps.Keys(t.subs))
 }
 

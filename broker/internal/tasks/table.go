@@ -79,10 +79,10 @@ type Start struct {
 
 // Table holds the rows of all tasks. It is safe for concurrent use.
 type Table struct {
-	mu      sync.Mutex
-	beganMs int64
-	sweptMs int64
-	subs    map[Key]*subscription // only those that have a row with a name
+	mu       sync.Mutex
+	beganMs  int64
+	tidiedMs int64
+	subs     map[Key]*subscription // only those that have a row with a name
 
 	declared, undeclared int // numbers of rows
 	declarations
@@ -168,7 +168,7 @@ func (t *Table) CountNamed(e *Event, name []byte, nowMs int64) {
 func (t *Table) Started(key Key, starts []Start, weight uint64, nowMs, visibleNowMs int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.sweep(nowMs)
+	t.removeExpired(nowMs)
 	for _, s := range starts {
 		if r := t.rowFor(key, s.Tag, nowMs); r != nil && s.First {
 			r.countWait(visibleNowMs-s.VisibleMs, weight, nowMs)
@@ -224,12 +224,12 @@ func (t *Table) add(key Key, hash uint64, name string, nowMs int64) *row {
 	return r
 }
 
-// sweep removes the rows that have expired, at most once a minute.
-func (t *Table) sweep(nowMs int64) {
-	if nowMs-t.sweptMs < minuteMs {
+// removeExpired removes the rows that have expired, at most once a minute.
+func (t *Table) removeExpired(nowMs int64) {
+	if nowMs-t.tidiedMs < minuteMs {
 		return
 	}
-	t.sweptMs = nowMs
+	t.tidiedMs = nowMs
 	t.removeRows(func(_ Key, r *row) bool {
 		if r.declared {
 			return r.workers == 0 && nowMs-r.usedMs > declaredLifeMs

@@ -90,7 +90,7 @@ func New(o Options) *Bridge {
 	b.Running, b.stopRunning = context.WithCancel(context.Background())
 	b.Metrics = newMetrics(b)
 	b.connectEarly()
-	b.sweepRollbacks()
+	b.runRollbackRounds()
 	return b
 }
 

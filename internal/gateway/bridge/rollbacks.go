@@ -22,9 +22,9 @@ const (
 	// markTolerance allows for the time between the send and the mark. It must exceed rollbackAge.
 	markTolerance = time.Hour
 
-	// Each sweep covers the topics in which this gateway has seen transactions, and one in fullSweepRounds all topics.
-	sweepInterval   = time.Minute
-	fullSweepRounds = 10
+	// Each rollback round covers the topics in which this gateway has seen transactions, and one in fullRoundEvery all topics.
+	roundInterval  = time.Minute
+	fullRoundEvery = 10
 
 	maxRetriedCommits = 4096
 	commitRetryPause  = 5 * time.Second
@@ -87,15 +87,15 @@ func (u *Upstream) retryCommit(topic string, id client.DelayedID) {
 	})
 }
 
-// sweepRollbacks completes the deferred rollbacks until Shutdown begins. It needs no connected producer.
-func (b *Bridge) sweepRollbacks() {
+// runRollbackRounds completes the deferred rollbacks until Shutdown begins. It needs no connected producer.
+func (b *Bridge) runRollbackRounds() {
 	round := 0
-	b.Every(sweepInterval, func() {
+	b.Every(roundInterval, func() {
 		b.mu.Lock()
 		upstreams := slices.Collect(maps.Values(b.upstreams))
 		b.mu.Unlock()
 		for _, u := range upstreams {
-			for _, topic := range u.TransactionTopics(round%fullSweepRounds == 0) {
+			for _, topic := range u.TransactionTopics(round%fullRoundEvery == 0) {
 				u.noteCheckResult(topic, u.completeRollbacks(topic))
 			}
 		}

@@ -9,8 +9,8 @@ import (
 )
 
 // An expired key no longer deduplicates, but clients still search for its job by it. Eviction therefore keeps the keys
-// of unfinished jobs. They stay in the index, and move from their topic's list to the list Table.kept, which later
-// records sweep.
+// of unfinished jobs. They stay in the index, and move from their topic's list to the list Table.kept. Later records
+// run the key recheck (sweep in identifiers), which frees the keys that are no longer needed.
 //
 // Only HolderOf and Find see what this file stores, and no record's effect depends on it. It is thus not part of Table.Hash,
 // each node may limit it by its own memory, and a snapshot of an older format omits it.
@@ -19,7 +19,7 @@ const (
 	// keptMs replaces the expiry of a kept key, so the key is free at every time stamp.
 	keptMs = math.MinInt64
 
-	// A sweep runs when keysPerSweep more keys have needed keeping, or after sweepEveryMs. It ends after neededPerSweep
+	// A recheck runs when keysPerSweep more keys have needed keeping, or after sweepEveryMs. It ends after neededPerSweep
 	// keys that are still needed, so the list has at most about two obsolete keys for each needed one.
 	keysPerSweep   = 32
 	sweepEveryMs   = 10
@@ -216,7 +216,7 @@ func (t *Table) auditKept() error {
 		return fmt.Errorf("kept keys: %w", err)
 	}
 	if i := t.kept.next; i != 0 && (!t.keys.Used(i) || !t.keys.At(i).isKept()) {
-		return fmt.Errorf("the next sweep begins at key %d, which is not kept", i)
+		return fmt.Errorf("the next recheck begins at key %d, which is not kept", i)
 	}
 	counts, taken := map[uint32]uint32{}, 0
 	for i := t.kept.head; i != 0; i = t.keys.At(i).next {

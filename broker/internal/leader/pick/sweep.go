@@ -6,15 +6,15 @@ import "slices"
 // once only if all cursors reach it at about the same time. Equal turns do not achieve that, because keys fill the queues
 // unevenly, and a queue that waits for its index or for a limit misses its turn.
 //
-// A queue with an old backlog therefore takes only one share of unread jobs in its turn. The rest of that pop is a sweep:
-// each further share goes to the old backlog whose cursor is furthest back in the log.
+// A queue with an old backlog therefore takes only one share of unread jobs in its turn. The rest of that pop is a
+// log-order fill (sweep in identifiers): each further share goes to the old backlog whose cursor is furthest back in the log.
 //
-// A sweep only moves unread jobs between the turns of old backlogs, so it starves nothing:
+// A fill only moves unread jobs between the turns of old backlogs, so it starves nothing:
 //
 //   - The queues still begin the pops in rotation. Short queues, recent jobs and returned jobs keep their whole turns.
 //   - An old backlog gets a share in each of its turns, wherever its records lie. Those of delayed jobs may lie far back,
 //     and the copies that retention has made far ahead.
-//   - No queue waits for another. One that meets a hold leaves the sweep, and catches up later.
+//   - No queue waits for another. One that meets a hold leaves the fill, and catches up later.
 
 const (
 	// minSweepPop is the number of jobs that a pop must ask for to sweep. Smaller pops come from slow consumers, whose reads

@@ -12,8 +12,8 @@ import (
 	"github.com/leasemq/leasemq/lease"
 )
 
-// This file appends the records that checks of the table ask for. If a write is refused, its work is dropped, because
-// the next sweep finds it again.
+// This file appends the records that checks of the table ask for. The step patrol (sweep in identifiers) checks all
+// entries again and again. If a write is refused, its work is therefore dropped, and the next patrol finds it.
 
 const (
 	// sweepPerMs is how many entries the sweep checks per millisecond, on average.
@@ -24,7 +24,7 @@ const (
 	timerHorizonMs = 30 * 60 * 1000
 )
 
-// sweep is the progress of the check of all entries.
+// sweep is the progress of the step patrol.
 type sweep struct {
 	next   steptable.Entry
 	budget int   // entries that may be checked now
@@ -33,7 +33,7 @@ type sweep struct {
 	tidyMs int64 // when finished jobs are next looked at
 }
 
-// Sweep checks the jobs whose time-outs have passed at nowMs on the lease clock, and continues the check of all entries. It
+// Sweep checks the jobs whose time-outs have passed at nowMs on the lease clock, and continues the step patrol. It
 // reports whether it should be called again at once.
 func (ss *Steps) Sweep(nowMs int64) (more bool) {
 	more = ss.timers.Advance(nowMs, node.EntriesPerHold, func(job uint32) { ss.changed = append(ss.changed, steptable.JobEntry(job)) })

@@ -124,8 +124,8 @@ func (s *outputs) free(o *output) {
 	s.lostToken = max(s.lostToken, o.token)
 }
 
-// sweep checks and frees the outputs that are due, and reports whether more are due.
-func (s *outputs) sweep(nowMs int64, isLeased func(*output) bool) (more bool) {
+// freeDue checks and frees the outputs that are due, and reports whether more are due.
+func (s *outputs) freeDue(nowMs int64, isLeased func(*output) bool) (more bool) {
 	due := func(l *list.List) *output {
 		if first := l.Front(); first != nil && first.Value.(*output).dueMs <= nowMs {
 			return first.Value.(*output)

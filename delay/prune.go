@@ -3,19 +3,19 @@ package delay
 import "slices"
 
 // The entry of a message that was recalled, replaced or moved is dead. Dead entries cost as much as live ones when they
-// are listed or become due, so a sweep removes them early. It filters the heaps, and has the runs merged whose entries
+// are listed or become due, so pruning removes them early. It filters the heaps, and has the runs merged whose entries
 // are mostly dead. Such a merge writes fewer entries than it removes.
 
 const (
-	// sweepBatch is the number of entries that a sweep passes to Options.Pending at once.
-	sweepBatch = 8 << 10
+	// pruneBatch is the number of entries that prune passes to Options.Pending at once.
+	pruneBatch = 8 << 10
 	// sampleBlocks is the number of blocks that are read to estimate how much of a run is dead.
 	sampleBlocks = 8
 )
 
-// sweepDue reports whether enough entries have died since the last sweep. dead is the estimated number of dead entries.
+// pruneDue reports whether enough entries have died since the last pruning. dead is the estimated number of dead entries.
 // The caller must not hold mu.
-func (x *Index) sweepDue() (dead uint64, due bool) {
+func (x *Index) pruneDue() (dead uint64, due bool) {
 	live, known := x.o.Live()
 	if !known {
 		return 0, false
@@ -31,27 +31,27 @@ func (x *Index) sweepDue() (dead uint64, due bool) {
 		}
 	}
 	dead = untaken - min(live, untaken)
-	x.deadAfterSweep = min(x.deadAfterSweep, dead)
-	return dead, dead-x.deadAfterSweep > uint64(x.o.MemoryEntries/2)
+	x.deadAfterPrune = min(x.deadAfterPrune, dead)
+	return dead, dead-x.deadAfterPrune > uint64(x.o.MemoryEntries/2)
 }
 
-// sweep removes the dead entries from the heaps and marks the runs that are mostly dead, if that is due.
-func (x *Index) sweep() {
-	dead, due := x.sweepDue()
+// prune removes the dead entries from the heaps and marks the runs that are mostly dead, if that is due.
+func (x *Index) prune() {
+	dead, due := x.pruneDue()
 	if !due {
 		return
 	}
 	for kind := range Kind(Kinds) {
-		dead -= min(dead, uint64(x.sweepHeap(kind)))
+		dead -= min(dead, uint64(x.pruneHeap(kind)))
 		x.markDeadRuns(kind)
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.deadAfterSweep = dead
+	x.deadAfterPrune = dead
 }
 
-// sweepHeap removes the dead entries from the heap of a kind, and returns their number.
-func (x *Index) sweepHeap(kind Kind) (removed int) {
+// pruneHeap removes the dead entries from the heap of a kind, and returns their number.
+func (x *Index) pruneHeap(kind Kind) (removed int) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	l := &x.kinds[kind]
@@ -100,9 +100,9 @@ func (x *Index) fileSources(kind Kind) (sources []source) {
 
 // keepPending moves the entries of pending messages to the front of entries, in their order, and returns that part.
 func (x *Index) keepPending(entries []Entry) []Entry {
-	n := min(len(entries), sweepBatch)
+	n := min(len(entries), pruneBatch)
 	live, numbers, keep := entries[:0], make([]uint64, n), make([]bool, n)
-	for batch := range slices.Chunk(entries, sweepBatch) {
+	for batch := range slices.Chunk(entries, pruneBatch) {
 		for i := range batch {
 			numbers[i] = batch[i].Number
 		}
