@@ -248,6 +248,35 @@ func TestPackagesImportWhatIsBelow(t *testing.T) {
 	}
 }
 
+func TestSourceMapListsEveryPackage(t *testing.T) {
+	t.Parallel()
+	page, packages := read(t, "docs/reference/source-map.md"), map[string]bool{}
+	err := filepath.WalkDir(".", func(path string, entry fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		if entry.IsDir() && slices.Contains([]string{".git", ".venv", "examples", "node_modules", "testdata", "vendor"}, entry.Name()) {
+			return filepath.SkipDir
+		}
+		if filepath.Ext(path) != ".go" || strings.HasSuffix(path, "_test.go") {
+			return nil
+		}
+		file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.PackageClauseOnly)
+		if err == nil && file.Name.Name != "main" {
+			packages[filepath.ToSlash(filepath.Dir(path))] = true
+		}
+		return err
+	})
+	if err != nil || len(packages) < 100 {
+		t.Fatalf("found %d packages: %v", len(packages), err)
+	}
+	for name := range packages {
+		if !strings.Contains(page, "`"+name+"`") {
+			t.Errorf("add the package %s to docs/reference/source-map.md", name)
+		}
+	}
+}
+
 func TestClientCommentListsEveryType(t *testing.T) {
 	t.Parallel()
 	_, list, _ := strings.Cut(read(t, "client/doc.go"), "// # Types by purpose\n")
