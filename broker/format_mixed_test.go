@@ -48,12 +48,13 @@ func TestMixedDirectory(t *testing.T) {
 		r.writeReplacements(prefix + "replaced")
 		r.writeStatedRules(prefix + "stated")
 		r.writeUniqueRules(prefix + "tagged")
+		r.writeInterruptions(prefix + "interrupted")
+		r.writeReaders(prefix)
+		r.writeShards()
 		if prefix == "new-" {
 			r.writeFairGroupAndReset()
 			r.writeAnswered("answered", 7)
 			r.writeResultCopy("moved")
-			r.writeReaders()
-			r.dialled().setShards("only", "only")
 			r.dialled().addUser("root")
 			r.as("root").addUser("shop", "send,cancel topic:moved")
 			r.as("root").addUser("approver", "signal topic:new-steps")
@@ -64,7 +65,7 @@ func TestMixedDirectory(t *testing.T) {
 	wantAllRecordsOf(t, dir, 10)
 	wantAllRecordsOf(t, dir, 11)
 	wantAllRecordsOf(t, dir, 12)
-	wantAllRecordsOf(t, dir, 14)
+	wantAllOfVersion14(t, dir)
 	wantChangedRecordsOfVersion10(t, dir)
 	wantRowsOfVersion9(t, dir)
 	if *newArchive != "" {
@@ -93,6 +94,7 @@ func pack(t *testing.T, archive, dir string) {
 // the snapshot.
 func putMixed(t *testing.T, more func(r *rig, prefix string)) string {
 	r := newRig(t, mixedOptions)
+	r.writeExcusedLoss("old-excused")
 	r.writeMixed("old-")
 	more(r, "old-")
 
@@ -109,6 +111,7 @@ func putMixed(t *testing.T, more func(r *rig, prefix string)) string {
 	r.commit()
 	r.take()
 
+	r.writeExcusedLoss("new-excused") // first, because its restart takes a snapshot
 	r.writeMixed("new-")
 	more(r, "new-")
 	r.commit()

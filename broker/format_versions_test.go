@@ -451,6 +451,69 @@ func TestMixedDirectoryOfVersion13(t *testing.T) {
 	c.wantToReplace("new-replaced", "k")
 }
 
+// wantAllOfVersion14 fails if a directory lacks a record type, a value or a row that format version 14 has added.
+func wantAllOfVersion14(t *testing.T, dir string) {
+	wantAllRecordsOf(t, dir, 14)
+	wantRows(t, dir, codec.RowShards, codec.RowSite, codec.RowStatedRules, codec.RowUniqueRule, codec.RowKeyClass, codec.RowTakenKey)
+	log, err := mmaplog.OpenReader(nil, dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer log.Close()
+	kinds := []codec.ChangeKind{codec.ChangeLost, codec.ChangeProgressed, codec.ChangeExcused}
+	hasReadUpTo := false
+	if _, err := log.Scan(0, func(rec mmaplog.Record) (err error) {
+		var change codec.Change
+		if rec.Header.Type == codec.TypeChange {
+			err = change.Decode(rec.Payload)
+		}
+		for _, x := range change.Entries {
+			kinds = slices.DeleteFunc(kinds, func(kind codec.ChangeKind) bool { return kind == x.Kind })
+		}
+		hasReadUpTo = hasReadUpTo || rec.Header.Type == codec.TypeTopicRules && recordVersion(t, rec) == 14
+		return err
+	}); err != nil {
+		t.Fatal(err)
+	}
+	if len(kinds) > 0 {
+		t.Errorf("the directory has no CHANGE of the kinds %d", kinds)
+	}
+	if !hasReadUpTo {
+		t.Errorf("the directory has no record with the topic rule %d", ruleReadUpTo)
+	}
+}
+
+func TestMixedDirectoryOfVersion14(t *testing.T) {
+	t.Parallel()
+	const archive = "version14.tar.gz"
+	dir := testdir.New(t)
+	unpack(t, archive, dir)
+	wantAllOfVersion14(t, dir)
+	checkMixed(t, archive, 14)
+
+	r := newRig(t, func(o *Options) { mixedOptions(o); o.Dir = dir })
+	c := r.as("root")
+	var shards protocol.ShowShardsAnswer
+	if c.ok(protocol.OpShowShards, 0, nil, &shards); shards.Name != "only" || !slices.Equal(shards.Names, []string{"only"}) {
+		t.Errorf("the broker has the shards %+v", shards)
+	}
+	for _, prefix := range []string{"old-", "new-"} {
+		var unique protocol.ListUniqueRulesAnswer
+		c.ok(protocol.OpListUniqueRules, 0, &protocol.NameRequest{Name: prefix + "tagged"}, &unique)
+		want := []protocol.UniqueRule{{Tag: "open", Until: protocol.UniqueUntilEnded}, {Tag: "short", ForMs: 1}}
+		if !slices.Equal(unique.Rules, want) {
+			t.Errorf("the topic %stagged has the unique rules %v, want %v", prefix, unique.Rules, want)
+		}
+
+		group := prefix + "stated"
+		c.ok(protocol.OpUpdateGroup, 0, &protocol.GroupRequest{Name: group, Rules: protocol.GroupRules{Unordered: true}}, nil)
+		c.stateRules(group, protocol.GroupRules{Ordered: true})
+		if r.groupRules(group).Ordered {
+			t.Errorf("the group %s has forgotten that a worker has stated the rule ordered before", group)
+		}
+	}
+}
+
 // describeSteps lists the steps of a job in the topic and the group with a name.
 func (c *conn) describeSteps(name string, offset uint64) string {
 	var a protocol.ListStepsAnswer

@@ -221,14 +221,14 @@ func TestTopicWithoutAGroupExpiresOnlyIfItWasRead(t *testing.T) {
 }
 
 // writeReaders writes both values of the topic rule that says who has read a topic.
-func (r *rig) writeReaders() {
+func (r *rig) writeReaders(prefix string) {
 	c := r.greeted()
-	for _, topic := range []string{"broadcast", "finished"} {
+	for _, topic := range []string{prefix + "broadcast", prefix + "finished"} {
 		c.createTopic(topic, 1)
 		c.sendBodies(topic, "read")
 	}
-	c.keepNothing("broadcast")
-	r.left("finished")
+	c.keepNothing(prefix + "broadcast")
+	r.left(prefix + "finished")
 }
 
 // refusalOfSend returns the error of a send, which must be refused for a full disk.

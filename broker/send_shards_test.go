@@ -18,6 +18,14 @@ func (c *conn) setShards(name string, names ...string) {
 	c.ok(protocol.OpSetShards, 0, &protocol.SetShardsRequest{Name: name, Names: names}, nil)
 }
 
+// writeShards changes the list of shards twice, and leaves the broker as the only shard.
+func (r *rig) writeShards() {
+	c := r.dialled()
+	for _, names := range [][]string{{"only", "other"}, {"only"}} {
+		c.ok(protocol.OpSetShards, 0, &protocol.SetShardsRequest{Force: true, Name: "only", Names: names}, nil)
+	}
+}
+
 // keyOfShard returns a key with a prefix that belongs to one of twoShards.
 func keyOfShard(name, prefix string) string {
 	for n := 0; ; n++ {

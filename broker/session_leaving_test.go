@@ -107,6 +107,45 @@ var shutdowns = map[string]func(*mortal, protocol.PopAnswer){
 
 const shortLeaseMs = 2000
 
+// writeInterruptions leaves a ready job with 15 attempts and one session loss. Attempts 13 and 15 count a loss, and the
+// checkpoint of attempt 14 clears the first.
+func (r *rig) writeInterruptions(name string) {
+	c := r.greeted()
+	c.createGroup(name, protocol.GroupRules{MaxSessionLosses: 3})
+	c.sendBodies(name, "interrupted")
+	r.commit()
+	for attempt := 1; attempt <= 15; attempt++ {
+		m := &mortal{conn: c, session: c.register(name, "w").Session}
+		p := m.pop(popRequest(m.session, name, 1))
+		if attempt == 14 {
+			m.save(p, "progress")
+		}
+		m.ok(protocol.OpHeartbeat, 0, &protocol.HeartbeatRequest{Session: m.session, Leaving: true}, nil)
+		if attempt < 15 {
+			m.change(m.session, protocol.ChangeEntry{Receipt: p.Rows[0].Receipt, Ordinal: 1, Cause: protocol.CausePostponed})
+		}
+		m.ok(protocol.OpUnregister, 0, &protocol.UnregisterRequest{Session: m.session}, nil)
+		if attempt > 2 { // the job waits from its third interruption on
+			c.wantChanged(c.open(protocol.ListOpenRequest{Page: protocol.ListDeadRequest{Group: name}}).request(protocol.RetryNow), protocol.OK)
+		}
+	}
+}
+
+// writeExcusedLoss restarts the broker gracefully, and leaves a job whose worker has not returned.
+func (r *rig) writeExcusedLoss(name string) {
+	c := r.greeted()
+	s := c.limited(name, protocol.GroupRules{InvisibleMs: shortLeaseMs, HeartbeatMs: 500})
+	c.sendBodies(name, "excused")
+	r.commit()
+	c.pop(popRequest(s, name, 1))
+	if err := r.e.Close(); err != nil {
+		r.t.Fatal(err)
+	}
+	r.open()
+	r.advance(2 * shortLeaseMs * time.Millisecond)
+	r.commit()
+}
+
 func TestAJobThatStopsItsWorkersWaitsAndBecomesDeadAlone(t *testing.T) {
 	for name, shutDown := range shutdowns {
 		t.Run(name, func(t *testing.T) {

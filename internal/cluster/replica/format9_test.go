@@ -32,7 +32,7 @@ func TestWriteArchive(t *testing.T) {
 	if *newArchive == "" {
 		t.Skip("only with -new-archive")
 	}
-	tell(t, nil, func(t *testing.T, s *story) {
+	tell(t, func(c *cluster) { c.options.Cluster = true }, func(t *testing.T, s *story) {
 		s.eventually("the format rises", time.Minute, func() bool { return s.first.format() == codec.NewestFormat })
 		session := s.register(s.Client)
 		s.send("done" + strings.Repeat(" ", 40<<10))
@@ -44,21 +44,25 @@ func TestWriteArchive(t *testing.T) {
 		s.writeVersion11("old-")
 		s.writeVersion12("old-")
 		s.writeVersion13("old-")
+		s.writeVersion14("old-")
 		for _, size := range []int{70, 1} { // the second batch declares that the first was answered
 			_, err := s.producer.SendBatch(s.ctx, "old-done", slices.Repeat([]*client.Message{{}}, size))
 			must(t, err)
 		}
 		s.send("ready" + strings.Repeat(" ", 40<<10))
+		s.leaveExcusedJob()
 		s.first.shutDown()
 		s.heal()
 		s.first = s.awaitLeader()
 		time.Sleep(5 * time.Second) // all nodes take a snapshot
+		s.awaitExcusedJob()
 		s.recordBackup()
 		s.writeVersion9("new-")
 		s.writeVersion10("new-")
 		s.writeVersion11("new-")
 		s.writeVersion12("new-")
 		s.writeVersion13("new-")
+		s.writeVersion14("new-")
 		_, err := s.producer.Send(s.ctx, &client.Message{Topic: topic, Body: []byte("delayed"), Delay: time.Minute})
 		must(t, err)
 		s.sendAlone(1, 100)
@@ -197,22 +201,25 @@ func (x *node) wantKindsOfVersion9() { x.wantKinds(codec.TypeResult) }
 
 // wantKinds is wantKindsOfVersion9 for a format that stores results in records of the given type.
 func (x *node) wantKinds(result codec.Type) {
+	x.wantRecordsAndRows([]codec.Type{
+		codec.TypeFormat, codec.TypeScheduleControl, codec.TypeTracedAttempts, result, codec.TypeAnswered, codec.TypeTooLate,
+	}, []codec.RowKind{
+		codec.RowFormat, codec.RowScheduleControl, codec.RowJobDeadline, codec.RowPastAttempts, codec.RowResults, codec.RowRetried,
+	})
+}
+
+// wantRecordsAndRows fails if the disk of a stopped node lacks one of the given record types or row kinds.
+func (x *node) wantRecordsAndRows(records []codec.Type, rows []codec.RowKind) {
 	t := x.c.t
 	log, err := mmaplog.OpenReader(x.disk, x.dir)
 	must(t, err)
 	defer log.Close()
-	records := []codec.Type{
-		codec.TypeFormat, codec.TypeScheduleControl, codec.TypeTracedAttempts, result, codec.TypeAnswered, codec.TypeTooLate,
-	}
 	_, err = log.Scan(0, func(r mmaplog.Record) error {
 		records = slices.DeleteFunc(records, func(kind codec.Type) bool { return kind == r.Header.Type })
 		return nil
 	})
 	must(t, err)
 
-	rows := []codec.RowKind{
-		codec.RowFormat, codec.RowScheduleControl, codec.RowJobDeadline, codec.RowPastAttempts, codec.RowResults, codec.RowRetried,
-	}
 	store := snapshot.NewStore(x.disk, filepath.Join(x.dir, "snapshots"))
 	positions, err := store.List()
 	must(t, err)
