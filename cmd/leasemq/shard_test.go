@@ -2,12 +2,15 @@ package main
 
 import (
 	"fmt"
+	"log/slog"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
+	"github.com/leasemq/leasemq/internal/work/declare"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -130,5 +133,20 @@ func TestUpgradedShardsGetTheirListUnderLoad(t *testing.T) {
 		b.options.Dir, b.options.Shard = restored, ""
 		b.start()
 		fails(t, exitError, "the key belongs to shard b", "send", "--addr", b.Addr, "--topic", "orders", "--key", keyOn("b", "ab"), "job")
+	})
+}
+
+func TestWorkerSaysThatOnlyAnotherShardTicksItsSchedule(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		s := shardSet{"a": newBroker(t, "--shard", "a"), "b": newBroker(t, "--shard", "b")}
+		succeeds(t, "", "shard", "set", s.list("ab"))
+		schedule := client.Schedule{Name: keyOn("b", "ab"), Every: time.Minute, Message: client.Message{Topic: "ticks"}}
+		for shard, want := range map[string]string{"a": "it ticks only on shard b", "b": `msg="put a schedule"`} {
+			var log strings.Builder
+			logger := slog.New(slog.NewTextHandler(&log, nil))
+			_, err := declare.Schedules(within(t), dial(t, s[shard]), logger, []declare.Schedule{{Schedule: schedule}})
+			noError(t, err)
+			wantAll(t, log.String(), want)
+		}
 	})
 }

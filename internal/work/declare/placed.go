@@ -43,7 +43,7 @@ func (p Placed) putMissing(ctx context.Context, c *client.Client, log *slog.Logg
 		}
 		var put client.PutScheduleResult
 		if put, err = c.PutSchedule(ctx, s, client.PutScheduleOptions{}); err == nil {
-			log.Info("put a schedule", "schedule", s.Name, "next", put.Next)
+			logPut(ctx, c, log.With("schedule", s.Name), s.Name, s.Message.Topic, put.Next)
 		}
 	}
 	return err

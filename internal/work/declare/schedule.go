@@ -73,13 +73,26 @@ func putAll(ctx context.Context, p placer, log *slog.Logger, stated []Schedule) 
 		case put.Next.IsZero():
 			log.Warn("the schedule is paused", "hint", "run leasemq schedule resume "+name)
 		case put.Changed:
-			log.Info("put a schedule", "next", put.Next)
+			logPut(ctx, p.client, log, name, s.Message.Topic, put.Next)
 		}
 		if put.Created && s.Program != "" {
 			created = append(created, s)
 		}
 	}
 	return created, nil
+}
+
+// logPut logs a schedule that was put. The answer names the next tick even if only another shard would send it.
+func logPut(ctx context.Context, c *client.Client, log *slog.Logger, name, topic string, next time.Time) {
+	stored, _ := c.Schedules(ctx, topic) // the user may lack the right to look
+	for _, x := range stored {
+		if x.Name == name && x.Problem != "" {
+			log.Warn("put a schedule that does not tick here", "reason", x.Problem,
+				"hint", "with shards, every shard needs the same workers")
+			return
+		}
+	}
+	log.Info("put a schedule", "next", next)
 }
 
 // placer finds the stored schedule that a stated one replaces.
