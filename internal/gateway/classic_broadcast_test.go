@@ -137,6 +137,7 @@ func TestBroadcastingNeedsTheRightToLookAtTheTopicAndAValidKey(t *testing.T) {
 		q := g.broadcaster().sign("K", "secret").openAtEnd()
 		q.c.sendBodies("first")
 		q.wantJob("first", time.Second)
+		g.wantLog("grant the right 'consume topic:orders'")
 
 		response := q.beginPull(15 * time.Second)
 		time.Sleep(time.Second)

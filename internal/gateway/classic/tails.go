@@ -113,7 +113,11 @@ func (t *tailTable) noteBroadcast(ctx context.Context, u *bridge.Upstream, topic
 	}
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	_ = clienthook.Of(u.Connected().Client).Call(ctx, protocol.OpNoteBroadcast, nil, &protocol.NameRequest{Name: topic}, nil) // a later pull repeats it
+	err := clienthook.Of(u.Connected().Client).Call(ctx, protocol.OpNoteBroadcast, nil, &protocol.NameRequest{Name: topic}, nil)
+	if errors.Is(err, client.ErrNotAllowed) { // a later pull repeats the call after any error
+		t.g.Log.Warn("a broadcast lacks the right to consume, so its topic keeps all messages unless it has a group or a limit",
+			"topic", topic, "hint", "grant the right 'consume topic:"+topic+"'")
+	}
 }
 
 func (t *tailTable) follow(u *bridge.Upstream) {
