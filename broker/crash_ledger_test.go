@@ -92,6 +92,8 @@ type heldLease struct {
 	ordinal     uint32
 	over        bool // given back, or somebody else may have been granted the message
 	tried       bool // an ack was sent
+	grant       told
+	mayBeLost   bool // the broker has crashed before the grant was flushed
 }
 
 // grantedToken is whom a token was given to.
@@ -168,13 +170,18 @@ func (l *ledger) contest(group, topic string) {
 	}
 }
 
-// overtakeLostGrants notes that acked may have settled its message in the given epoch. A pop is answered before its grant
-// is flushed. If a crash has lost a later grant of the message, the broker accepts either receipt, and refuses the other.
-func (l *ledger) overtakeLostGrants(acked *heldLease, epoch uint32) {
+// doubtGrants notes which grants a crash may lose, because a pop is answered before its grant is flushed.
+func (l *ledger) doubtGrants(epoch uint32, synced uint64) {
 	for _, x := range l.held {
-		if x.body == acked.body && x.session.group == acked.session.group && uint32(x.token>>32) < epoch {
-			x.over = true
-		}
+		x.mayBeLost = x.mayBeLost || x.grant.epoch == epoch && x.grant.end > synced
+	}
+}
+
+// overtakeLostGrants notes that acked may have settled its message. If a crash has lost another grant of the message, the
+// broker accepts either receipt, and then refuses the other.
+func (l *ledger) overtakeLostGrants(acked *heldLease) {
+	for _, x := range l.held {
+		x.over = x.over || x.mayBeLost && x.body == acked.body && x.session.group == acked.session.group
 	}
 }
 
@@ -215,6 +222,7 @@ func (l *ledger) granted(t *trial, s *knownSession, topic, body string, row *pro
 	l.held = append(l.held, &heldLease{
 		session: s, sub: l.subs[s.group+"/"+topic], topic: topic, body: body, token: row.Token, receipt: slices.Clone(row.Receipt),
 	})
+	t.tell(&l.held[len(l.held)-1].grant)
 }
 
 // checkHeld acks leases of before the crash by their receipts.

@@ -348,11 +348,12 @@ func TestFirstAckWinsIfACrashHasLostTheSecondGrant(t *testing.T) {
 	first, _ := x.pop(s, "t0", 1, false)
 	x.advance(10 * time.Second)
 	x.commit()
-	beforeSecondGrant := x.disk.Clone()
+	beforeSecondGrant, synced := x.disk.Clone(), x.e.Log().Synced()
 	second, _ := x.pop(s, "t0", 1, false)
 	if len(first) != 1 || len(second) != 1 {
 		t.Fatalf("the pops returned %d and %d messages, want one each", len(first), len(second))
 	}
+	x.doubtGrants(x.e.Epoch(), synced)
 	x.disk.Freeze()
 	x.end()
 	x.o.FS = beforeSecondGrant.Kill()

@@ -105,6 +105,7 @@ func (t *trial) begin() error {
 
 // end kills the broker.
 func (t *trial) end() {
+	t.doubtGrants(t.e.Epoch(), t.e.Log().Synced())
 	t.e.Abort()
 	t.passed += t.e.node.Stats.Unreadable.Load()
 	t.met["members of runs"] = t.runMembers
@@ -579,7 +580,7 @@ func (t *trial) ack(s *knownSession, some ...*heldLease) ([]protocol.SettleResul
 			known = &settledMessage{lease: x}
 		}
 		if !ok || res.Results[i].Status == protocol.OK {
-			t.overtakeLostGrants(x, t.e.Epoch())
+			t.overtakeLostGrants(x)
 		}
 		switch {
 		case !ok:
