@@ -48,19 +48,17 @@ type queuedSend struct {
 	topic    string
 	messages []*bridge.Message
 	attempt  *sendAttempt
+	size     int64 // see sizeBytes
 }
 
-// sizeBytes estimates the memory of the send. A send that exceeds maxQueuedBytes is queued alone.
-func (s *queuedSend) sizeBytes() int64 {
-	size := 0
-	for _, m := range s.messages {
-		size += messageOverheadBytes + len(m.Body) + len(m.ID) + len(m.Tag)
-		for _, key := range m.Keys {
-			size += stringOverheadBytes + len(key)
-		}
-		for name, value := range m.Properties {
-			size += 2*stringOverheadBytes + len(name) + len(value)
-		}
+// sizeBytes estimates the memory of a parsed send. A send that exceeds maxQueuedBytes is queued alone.
+func (r *request) sizeBytes(messages []*bridge.Message) int64 {
+	size := len(r.Body) + len(r.Remark)
+	for _, field := range r.Fields {
+		size += len(field[0]) + len(field[1])
+	}
+	for _, m := range messages {
+		size += messageOverheadBytes + (len(m.Keys)+2*len(m.Properties))*stringOverheadBytes
 	}
 	return min(int64(size), maxQueuedBytes)
 }
@@ -89,15 +87,15 @@ func (r *request) send() error {
 		}
 		c.unreadUntil.Store(unreadUntil)
 	}()
-	if c.queuedBytes.Acquire(c.g.Running, s.sizeBytes()) != nil || c.waiting.Acquire(c.g.Running, 1) != nil {
+	if c.queuedBytes.Acquire(c.g.Running, s.size) != nil || c.waiting.Acquire(c.g.Running, 1) != nil {
 		return errShuttingDown
 	}
 	c.sends <- s
 	return nil
 }
 
-// accept parses a send, and refuses all of its messages if one is invalid. It records the send before that waits for
-// anything, because the gateway could otherwise confirm an attempt while its retry is still unnoticed in a queue.
+// accept parses a send, and refuses all of its messages if one is invalid. It records the send before the send is
+// queued, because the gateway could otherwise confirm an attempt while its retry is still unnoticed in a queue.
 func (r *request) accept(topic string) (*queuedSend, error) {
 	queue := r.number(r.sendField("queueId"), -1, writeQueues-1)
 	if queue < 0 {
@@ -107,26 +105,25 @@ func (r *request) accept(topic string) (*queuedSend, error) {
 	if err := cmp.Or(bridge.CheckTopic(topic), err); err != nil {
 		return nil, err
 	}
+	s := &queuedSend{request: r, topic: topic, messages: messages, size: r.sizeBytes(messages)}
+	s.attempt = r.conn.g.sends.begin(r, topic, queue, messages[0])
 	r.Fields, r.Body = nil, nil
-	return &queuedSend{r, topic, messages, r.conn.g.sends.begin(r, topic, queue, messages[0])}, nil
+	return s, nil
 }
 
 // forwardSends passes the sends of a connection to the broker in order, without waiting for their results.
 func (c *conn) forwardSends() {
 	for s := range c.sends {
-		size := s.sizeBytes()
 		if err := s.forward(); err != nil {
-			c.g.sends.finish(s.attempt, func(bool) (confirmed bool) {
-				s.fail(err)
-				return false
-			})
+			c.g.sends.forget(s.attempt)
+			s.fail(err)
 			c.waiting.Release(1)
 		}
-		c.queuedBytes.Release(size)
+		c.queuedBytes.Release(s.size)
 	}
 }
 
-// forward passes the messages of a send to the broker. Unless it fails, it sees to the response.
+// forward passes the messages of a send to the broker, and sees to the response. If it fails, it has passed none.
 func (s *queuedSend) forward() error {
 	r, g, topic, attempt := s.request, s.conn.g, s.topic, s.attempt
 	transactional := s.messages[0].Transactional
@@ -149,7 +146,6 @@ func (s *queuedSend) forward() error {
 			m.ID = fmt.Sprintf("%016X%016X", attempt.nonce, i)
 		}
 		if stored[i], err = m.ToBroker(); err != nil {
-			g.sends.forget(attempt)
 			return err
 		}
 		stored[i].Topic = topic
@@ -169,6 +165,7 @@ func (r *request) parseSend() ([]*bridge.Message, error) {
 	if err := cmp.Or(r.invalid, err); err != nil {
 		return nil, err
 	}
+	r.Body = body
 	sent := []remoting.Sent{{Flag: flag, Properties: r.Fields.Get(r.sendField("properties")), Body: body}}
 	if r.Code == remoting.SendBatch || r.Fields.Get(r.sendField("batch")) == "true" {
 		if sent, err = remoting.ParseBatch(body); err != nil {

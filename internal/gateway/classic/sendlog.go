@@ -43,6 +43,8 @@ type sendAttempt struct {
 	// These values go into the unique key. A retry inherits both, because clients choose another queue for it.
 	nonce uint64
 	queue int64
+	// isRetry says that they are inherited.
+	isRetry bool
 
 	failed, repeated bool // guarded by sendLog.mu
 }
@@ -59,7 +61,7 @@ func (l *sendLog) begin(r *request, topic string, queue int64, m *bridge.Message
 	defer l.mu.Unlock()
 	earlier := l.unconfirmed[a.key]
 	if earlier != nil && (earlier.failed || earlier.reading.Err() != nil || a.began.Sub(earlier.began) >= repeatAge) {
-		a.nonce, a.queue, earlier.repeated = earlier.nonce, earlier.queue, true
+		a.nonce, a.queue, a.isRetry, earlier.repeated = earlier.nonce, earlier.queue, true, true
 	}
 	if earlier != nil || len(l.unconfirmed) < maxUnconfirmed {
 		l.unconfirmed[a.key] = a
@@ -90,8 +92,8 @@ func (l *sendLog) finish(a *sendAttempt, respond func(repeated bool) (confirmed 
 	}
 }
 
-// forget removes a send of which nothing has reached the broker.
-func (l *sendLog) forget(a *sendAttempt) { l.finish(a, func(bool) bool { return true }) }
+// forget removes a send of which nothing has reached the broker. A retry stays, because it stands for an earlier attempt.
+func (l *sendLog) forget(a *sendAttempt) { l.finish(a, func(bool) bool { return !a.isRetry }) }
 
 func (l *sendLog) forgetOld() {
 	l.mu.Lock()
