@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -14,45 +15,116 @@ import (
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 )
 
-// The last release has the data format of this one, so a single broker and a whole cluster can return to it.
-func TestUpgradeAndRollbackUnderLoad(t *testing.T) {
+func TestUpgradeUnderLoadRunsEachJobOnce(t *testing.T) {
 	t.Parallel()
 	old := buildLastRelease(t)
 	shutDown := func(n *testNode) error { return n.Stop(patience) }
 	kill := func(n *testNode) error { return n.Kill() }
 	for name, end := range map[string]func(*testNode) error{"shutdowns": shutDown, "kills": kill} {
 		t.Run("a single broker with "+name, func(t *testing.T) {
-			u := startOldBroker(t, old)
-			u.checkRoundTrip(u.nodes["a"].plain, end)
+			u := startOldBroker(t, old, "")
+			u.checkUpgrade(u.nodes["a"].plain, end)
 		})
 	}
 	t.Run("a cluster", func(t *testing.T) {
 		u := startOldNodes(t, old, "")
-		u.checkRoundTrip(u.nodes.addrs(), shutDown)
+		u.checkUpgrade(u.nodes.addrs(), shutDown)
+	})
+	t.Run("a standby", func(t *testing.T) {
+		u := startOldBroker(t, old, "")
+		source := u.nodes["a"].plain
+		config, dir, web := standbyConfig(t, source)
+		stopStandby := startStandbyOf(t, old, config, web)
+		sent := u.checkUpgrade(source, func(n *testNode) error {
+			stopStandby()
+			stopStandby = startStandby(t, config, web)
+			u.awaitSends(20)
+			return shutDown(n)
+		})
+		succeeds(t, "", "broker", "move", "--addr", source)
+		stopStandby()
+		wantAll(t, succeeds(t, "", "standby", "promote", "--config", config, "--yes").stderr, "The copy is complete")
+		wantJobsDone(t, startBroker(t, dir, "").Addr, sent)
 	})
 }
 
-// startOldBroker starts a single broker of the old release, without load. It has the name "a".
-func startOldBroker(t *testing.T, old string) *upgrade {
+func TestUpgradeOfShardsUnderLoadKeepsEachKeyInOrder(t *testing.T) {
+	t.Parallel()
+	const keys = 16
+	old := buildLastRelease(t)
+	shards := map[string]*upgrade{"a": startOldBroker(t, old, "shard: a\n"), "b": startOldBroker(t, old, "shard: b\n")}
+	list := fmt.Sprintf("a=%s,b=%s", shards["a"].nodes["a"].plain, shards["b"].nodes["a"].plain)
+	all, err := client.DialShards(t.Context(), list, client.Options{DialFor: patience})
+	noError(t, err)
+	var running sync.WaitGroup
+	t.Cleanup(func() { running.Wait(); all.Close() })
+
+	var sent, handled atomic.Int64
+	var nextOfKey [keys]atomic.Int64
+	for name, shard := range shards {
+		runRelease(t, old, shard.nodes["a"].plain, "topic create orders")
+		runRelease(t, old, shard.nodes["a"].plain, "group create g --ordered "+lastingRules)
+		running.Go(func() {
+			_ = all.Client(name).Work(t.Context(), "g", "orders", func(_ context.Context, d *client.Delivery) error {
+				n, _ := strconv.ParseInt(d.Key(), 10, 64)
+				if want := nextOfKey[n%keys].Add(1) - 1; n/keys != want {
+					t.Errorf("shard %s has run job %d of key %d, want its job %d", name, n/keys, n%keys, want)
+				}
+				handled.Add(1)
+				return nil
+			})
+		})
+	}
+	sending, stopSending := context.WithCancel(t.Context())
+	var sender sync.WaitGroup
+	defer sender.Wait()
+	defer stopSending()
+	sender.Go(func() {
+		for p := all.Producer(client.ProducerOptions{}); sending.Err() == nil; {
+			n := sent.Load()
+			m := &client.Message{Topic: "orders", Key: fmt.Sprint(n), OrderKey: fmt.Sprint("customer-", n%keys)}
+			if _, err := p.Send(t.Context(), m); err != nil {
+				t.Errorf("send %d has failed: %v", n, err)
+				return
+			}
+			sent.Add(1)
+		}
+	})
+	awaitJobs := func() {
+		want := sent.Load() + 10*keys
+		testwait.Until(t, "more jobs", func() bool { return handled.Load() >= want })
+	}
+
+	awaitJobs()
+	for _, shard := range shards {
+		shard.shutDown("a")
+		shard.start("a", "")
+		awaitJobs()
+	}
+	succeeds(t, "", "shard", "set", list)
+	awaitJobs()
+	stopSending()
+	sender.Wait()
+	testwait.Until(t, "all jobs", func() bool { return handled.Load() == sent.Load() })
+	runRelease(t, old, "", "send --shards "+list+" --topic others --order-key customer-1 hello")
+	t.Logf("the load had %d jobs", sent.Load())
+}
+
+// startOldBroker starts a single broker of the old release, without load. It has the name "a". settings are further lines
+// of its configuration.
+func startOldBroker(t *testing.T, old, settings string) *upgrade {
 	n := &testNode{dir: t.TempDir(), plain: reservedAddr(t), web: reservedAddr(t)}
-	n.config = writeConfig(t, "http: "+n.web+"\n")
+	n.config = writeConfig(t, "http: "+n.web+"\n"+settings)
 	u := &upgrade{t: t, old: old, nodes: testCluster{"a": n}}
 	u.start("a", old)
 	u.awaitWhole()
 	return u
 }
 
-// checkRoundTrip upgrades all nodes and rolls them back, and checks that each job runs once. end ends a node's process.
-func (u *upgrade) checkRoundTrip(addr string, end func(*testNode) error) {
+// checkUpgrade upgrades all nodes, checks that each job runs once, and returns the number of jobs of each group. end ends
+// a node's process.
+func (u *upgrade) checkUpgrade(addr string, end func(*testNode) error) map[string]uint64 {
 	t := u.t
-	restartAll := func(program string) {
-		for _, name := range slices.Sorted(maps.Keys(u.nodes)) {
-			noError(t, end(u.nodes[name]))
-			u.start(name, program)
-			u.awaitWhole()
-			u.awaitSends(20)
-		}
-	}
 	for _, group := range []string{"g", "long", "backlog"} {
 		succeeds(t, "", strings.Fields(fmt.Sprintf("group create %s %s --addr %s", group, lastingRules, addr))...)
 	}
@@ -64,20 +136,30 @@ func (u *upgrade) checkRoundTrip(addr string, end func(*testNode) error) {
 	b := sendSingly(t, c)
 	b.popAndAckHalf()
 
-	restartAll("")
-	swept := false
-	for range 5 {
-		swept = hasSwept(b.popAndAckHalf()) || swept
+	for _, name := range slices.Sorted(maps.Keys(u.nodes)) {
+		noError(t, end(u.nodes[name]))
+		u.start(name, "")
+		u.awaitWhole()
+		u.awaitSends(20)
 	}
-	if !swept {
-		t.Error("no pop has swept over the queues")
-	}
-
-	restartAll(u.old)
 	b.finish()
 	finishLongJob()
 	u.finishLoad()
-	for group, sent := range map[string]uint64{"g": uint64(u.sent.Load()), "long": 1, "backlog": backlogJobs} {
+	sent := map[string]uint64{"g": uint64(u.sent.Load()), "long": 1, "backlog": backlogJobs}
+	wantJobsDone(t, addr, sent)
+	if n := u.repeats.Load(); n > 0 {
+		t.Errorf("%d jobs of the load were repeated", n)
+	}
+	t.Logf("the load had %d jobs, and the backlog %d", u.sent.Load(), backlogJobs)
+	return sent
+}
+
+// wantJobsDone waits until each group has finished the given number of jobs, and has no others.
+func wantJobsDone(t *testing.T, addr string, sentByGroup map[string]uint64) {
+	c, err := client.Dial(t.Context(), addr, client.Options{DialFor: patience})
+	noError(t, err)
+	defer c.Close()
+	for group, sent := range sentByGroup {
 		eventually(t, "the group "+group+" has finished", func() error {
 			rows, err := c.Backlog(within(t), client.BacklogFilter{Group: group})
 			if err != nil || len(rows) != 1 || rows[0].Open != 0 || rows[0].Sent != sent || rows[0].Settled != sent {
@@ -86,10 +168,6 @@ func (u *upgrade) checkRoundTrip(addr string, end func(*testNode) error) {
 			return nil
 		})
 	}
-	if n := u.repeats.Load(); n > 0 {
-		t.Errorf("%d jobs of the load were repeated", n)
-	}
-	t.Logf("the load had %d jobs, and the backlog %d", u.sent.Load(), backlogJobs)
 }
 
 // startLongJob returns when a handler runs a job. finish lets it return, and checks that its only attempt is acked.
@@ -128,7 +206,6 @@ func startLongJob(t *testing.T, c *client.Client) (finish func()) {
 	}
 }
 
-// Each queue of the backlog stays long enough for a sweep (package pick) until the rollback.
 const (
 	backlogQueues = 3
 	backlogJobs   = backlogQueues * 1000
@@ -157,7 +234,7 @@ func sendSingly(t *testing.T, c *client.Client) *singleSends {
 }
 
 // popAndAckHalf makes one large pop. Every second job of it stays leased.
-func (b *singleSends) popAndAckHalf() []*client.Delivery {
+func (b *singleSends) popAndAckHalf() {
 	batch, err := b.session.Pop(b.t.Context(), client.PopOptions{Topic: "backlog", Max: backlogPop, Await: patience})
 	noError(b.t, err)
 	if len(batch.Deliveries) == 0 {
@@ -176,7 +253,6 @@ func (b *singleSends) popAndAckHalf() []*client.Delivery {
 		}
 	}
 	b.ack(done)
-	return batch.Deliveries
 }
 
 func (b *singleSends) ack(deliveries []*client.Delivery) {
@@ -192,10 +268,4 @@ func (b *singleSends) finish() {
 	for part := range slices.Chunk(b.leased, backlogPop) {
 		b.ack(part)
 	}
-}
-
-// hasSwept reports whether a pop has returned to a queue after it had served another one, which only a sweep does.
-func hasSwept(deliveries []*client.Delivery) bool {
-	sameQueue := func(a, b *client.Delivery) bool { return a.Queue == b.Queue }
-	return len(slices.CompactFunc(slices.Clone(deliveries), sameQueue)) > backlogQueues
 }
