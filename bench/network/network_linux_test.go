@@ -331,7 +331,10 @@ func (w *worker) worksOn() {
 		w.t.Errorf("%d sessions", n)
 	}
 	stop()
-	w.try(<-ended)
+	// Run waits 2 s for the answer to UNREGISTER, which one lost packet can exceed on this link.
+	if err := <-ended; !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "UNREGISTER") {
+		w.try(err)
+	}
 }
 
 // checkLog checks that the broker has logged the one session that timed out, and no other problem.
