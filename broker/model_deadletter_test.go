@@ -255,6 +255,12 @@ func (d *lockstep) stepCheckpoint() {
 	if d.rnd.IntN(8) == 0 {
 		req.Data = nil
 	}
+	// A checkpoint after a loss clears the job's losses, which depends on a record of interruptions that the model lacks.
+	if r := d.receiptByBytes[string(req.Receipt)]; r.authentic && d.m.groups[r.group] != nil {
+		if _, e, _ := d.m.find(r); e != nil && e.counts.losses > 0 {
+			return
+		}
+	}
 	s, refusal := d.m.touchSession(session)
 	d.logf("session %x keeps %q", session, req.Data)
 	a := d.request(protocol.OpCheckpoint, &req)
