@@ -72,6 +72,8 @@ func kafkaTunings(w workload) []kafkaTuning {
 	switch {
 	case w.apart:
 		return []kafkaTuning{{32, 0}}
+	case w.rate > 0 && w.flushed:
+		return []kafkaTuning{{1, 0}, {1, time.Millisecond}, {1, 5 * time.Millisecond}}
 	case w.single || w.rate > 0:
 		return []kafkaTuning{{1, 0}}
 	case w.sentSingly, w.callers > 0 && w.sends && w.flushed:
