@@ -3,13 +3,17 @@ package broker
 import (
 	"fmt"
 	"log/slog"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -219,6 +223,44 @@ func TestDeadLettersAreNotReadWhileTheDiskHasNoRoomForCopies(t *testing.T) {
 	}
 	if n := strings.Count(log.String(), "a dead letter cannot be copied"); n > 1 {
 		t.Errorf("the damage is reported %d times", n)
+	}
+}
+
+func TestADroppedDeadLetterIsCopiedAlthoughTheLogsBufferIsFull(t *testing.T) {
+	r, disk := newSickRig(t, nil)
+	c := r.dial()
+	session := c.limited("g", protocol.GroupRules{MaxFailures: 1})
+	body := strings.Repeat("b", 4*node.SmallRecordBytes)
+	c.sendBodies("jobs", body)
+	c.failOnce(session, "jobs", "no money")
+	r.leaveOnDisk()
+	c = r.dial()
+	letter := c.dead(protocol.ListDeadRequest{Group: "g"})[0]
+
+	// From the first read of the dead letter until the tenth, the buffer has room for the drop, but not for the copy.
+	var reads atomic.Int32
+	taken := r.e.Log().RingFree() - 3*node.SmallRecordBytes
+	makeRoom := sync.OnceFunc(func() { r.e.node.Journal.Return(taken) })
+	disk.set(func(_, _ uint64) error {
+		switch reads.Add(1) {
+		case 1:
+			r.e.node.Journal.Promise(taken, math.MaxInt64)
+		case 10:
+			makeRoom()
+		}
+		return nil
+	})
+	r.e.node.Options.Manual = false // a drop now makes the pending copies
+	ref := protocol.DeadRef{Queue: letter.Queue, Offset: letter.Offset, Token: letter.Token}
+	c.ok(protocol.OpDropDead, 0, &protocol.DeadRequest{Group: "g", Topic: "jobs", Entries: []protocol.DeadRef{ref}}, nil)
+	r.e.node.Options.Manual = true
+	makeRoom()
+
+	if left := c.dead(protocol.ListDeadRequest{Group: "g"}); len(left) != 0 {
+		t.Errorf("%d dead letters are left", len(left))
+	}
+	if p := c.pop(popRequest(c.register("auditors", "a").Session, "%DLQ%g", 10)); len(p.Rows) != 1 || c.bodyOf(&p, 0) != body {
+		t.Errorf("the topic of dead letters has %d messages, want the one copy", len(p.Rows))
 	}
 }
 

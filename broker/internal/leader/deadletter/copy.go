@@ -1,6 +1,7 @@
 package deadletter
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -80,23 +81,26 @@ func (d *Copier) CopySome(run background.Run) (more bool) {
 	if len(rows) > 0 || !more {
 		d.idle = 0
 	}
-	return d.copyDead(rows, group, run.Current) && more
+	return d.copyDead(rows, group, run.Current) == nil && more // a later pass retries the rest
 }
 
-// copyDead copies rows for as long as wanted returns true, and reports whether it copied all. It takes the lock.
-func (d *Copier) copyDead(rows []node.MessageRow, group string, wanted func() bool) bool {
+// errNotCopied means that a copy has failed for a reason that may last, unlike journal.ErrBufferFull.
+var errNotCopied = errors.New("the dead letter cannot be read, or there is no room for its copy")
+
+// copyDead copies rows for as long as wanted returns true. It returns nil if it has copied all. It takes the lock.
+func (d *Copier) copyDead(rows []node.MessageRow, group string, wanted func() bool) error {
 	for len(rows) > 0 {
 		copies := d.buildCopies(rows, group)
-		done := false
+		err := errNotCopied
 		if len(copies) > 0 && wanted() {
-			d.Hold(func(*journal.Tx) { done = d.publish(rows[:len(copies)], group, copies) })
+			d.Hold(func(*journal.Tx) { err = d.publish(rows[:len(copies)], group, copies) })
 		}
-		if !done {
-			return false // a later pass retries
+		if err != nil {
+			return err
 		}
 		rows = rows[len(copies):]
 	}
-	return true
+	return nil
 }
 
 // buildCopies returns the copies of the first rows, up to one that cannot be read now. An element is nil if its dead
@@ -140,46 +144,52 @@ func (d *Copier) next() (rows []node.MessageRow, group string, more bool) {
 		if leases.UnpublishedOf(d.from) == 0 {
 			continue
 		}
-		if rows, group = d.uncopied(d.from); len(rows) > 0 {
+		if rows, group, _ = d.uncopied(d.from); len(rows) > 0 {
 			return rows, group, true
 		}
 	}
 	return nil, "", true
 }
 
-// uncopied lists the oldest dead letters of a subscription that have no copy yet. It lists none if there is no room
-// for a copy.
-func (d *Copier) uncopied(slot uint32) (rows []node.MessageRow, group string) {
+// uncopied lists the oldest dead letters of a subscription that have no copy yet. It lists none, and returns an error,
+// if there is no room for a copy.
+func (d *Copier) uncopied(slot uint32) (rows []node.MessageRow, group string, err error) {
 	sub := d.State.Leases.At(slot)
 	topicSlot, _ := d.State.Topics.WithID(sub.Topic)
 	topic, group := d.State.Topics.Name(topicSlot), d.State.Sessions.GroupName(sub.Group)
-	smallCopy := journal.Need{Bytes: 2 * node.SmallRecordBytes, Disk: journal.ForMessages}
-	if !IsTopic(topic) && (!d.ensureDeadTopic(group) || d.Tx.Admit(smallCopy) != nil) {
-		return nil, group
+	if !IsTopic(topic) {
+		if err := d.ensureDeadTopic(group); err != nil {
+			return nil, group, err
+		}
+		if err := d.Tx.Admit(journal.Need{Bytes: 2 * node.SmallRecordBytes, Disk: journal.ForMessages}); err != nil {
+			return nil, group, err
+		}
 	}
 	d.State.Leases.EachUnpublished(slot, func(q uint16, letter lease.DeadLetter) bool {
 		rows = append(rows, d.RowOf(&sub, q, letter))
 		return len(rows) < deadTopicSlice
 	})
-	return rows, group
+	return rows, group, nil
 }
 
 // IsTopic reports whether a topic is the %DLQ% topic of a group.
 func IsTopic(topic string) bool { return strings.HasPrefix(topic, protocol.DeadLetterPrefix) }
 
-// ensureDeadTopic creates the %DLQ% topic of a group if it is missing. It returns false if there is no room for the
-// topic or for another copy.
-func (d *Copier) ensureDeadTopic(group string) bool {
+// ensureDeadTopic creates the %DLQ% topic of a group if it is missing. It returns an error if there is no room for
+// the topic or for another copy.
+func (d *Copier) ensureDeadTopic(group string) (err error) {
 	name := protocol.DeadLetterPrefix + group
 	if slot, there := d.State.Topics.Named(name); there {
-		return d.sender.HasRoomForKey(slot)
+		if !d.sender.HasRoomForKey(slot) {
+			return errNotCopied
+		}
+		return nil
 	}
-	var err error
-	wrote := d.TryWrite(journal.Need{Bytes: node.SmallRecordBytes}, func(*journal.Tx) { _, err = d.makeTopic(name) })
+	_, refusal := d.Tx.Write(journal.Need{Bytes: node.SmallRecordBytes}, func(*journal.Tx) { _, err = d.makeTopic(name) })
 	if why, ok := errors.AsType[*protocol.RequestError](err); ok && why.Status == protocol.LimitExceeded {
 		d.WarnLimit("dead-letter topics", why, "topic", name)
 	}
-	return wrote && err == nil
+	return cmp.Or(refusal, err)
 }
 
 // copyOfDead builds the copy of a dead letter. Its unique key identifies the dead letter, so that a crash between the
@@ -268,22 +278,24 @@ func endWord(end protocol.AttemptEnd) string {
 }
 
 // publish appends the copies of dead letters of one subscription, and marks them as copied with one record. It returns
-// false if it has stopped early.
-func (d *Copier) publish(rows []node.MessageRow, group string, copies []*send.Message) (done bool) {
+// an error if it has stopped early.
+func (d *Copier) publish(rows []node.MessageRow, group string, copies []*send.Message) (err error) {
 	record := &codec.Published{Sub: rows[0].Sub}
 	slot, ok := d.State.Leases.SlotOf(record.Sub)
 	if !ok {
-		return true
+		return nil
 	}
-	d.TryWrite(journal.Need{Bytes: node.SmallRecordBytes + len(rows)*codec.HeldMessageBytes}, func(tx *journal.Tx) {
-		done = true
+	need := journal.Need{Bytes: node.SmallRecordBytes + len(rows)*codec.HeldMessageBytes}
+	_, refusal := d.Tx.Write(need, func(tx *journal.Tx) {
 		for i := range rows {
 			x := &rows[i]
 			if letter, dead := d.State.Leases.DeadAt(slot, x.Name.Queue, x.Offset); !dead || letter.Token != x.Token {
 				continue // it was retried or dropped meanwhile
 			}
-			if done = copies[i] == nil || IsTopic(x.Topic) || d.store(group, copies[i]); !done {
-				break
+			if copies[i] != nil && !IsTopic(x.Topic) {
+				if err = d.store(group, copies[i]); err != nil {
+					break
+				}
 			}
 			record.Messages = append(record.Messages, codec.HeldMessage{Queue: x.Name.Queue, Offset: x.Offset, Token: x.Token})
 		}
@@ -291,17 +303,24 @@ func (d *Copier) publish(rows []node.MessageRow, group string, copies []*send.Me
 			tx.Append(record)
 		}
 	})
-	return done
+	return cmp.Or(refusal, err)
 }
 
-// store appends a copy. It returns false if there is no room, or if the %DLQ% topic was just deleted.
-func (d *Copier) store(group string, m *send.Message) (done bool) {
+// store appends a copy. It returns journal.ErrBufferFull if the copy only has to wait for the disk.
+func (d *Copier) store(group string, m *send.Message) (err error) {
 	topicSlot, there := d.State.Topics.Named(protocol.DeadLetterPrefix + group)
+	if !there {
+		return errNotCopied // the topic was just deleted
+	}
 	// The second small record stands for the PUBLISHED record, for which the disk must have room too.
 	need := journal.Need{Bytes: 2*node.SmallRecordBytes + len(m.Payload), Disk: journal.ForMessages}
-	if !there || !d.SegmentReady(int64(need.Bytes), 0) || d.Index.DirtyFree() <= 0 {
-		return false
+	if !d.SegmentReady(int64(need.Bytes), 0) || d.Index.DirtyFree() <= 0 {
+		return journal.ErrBufferFull
 	}
-	d.TryWrite(need, func(*journal.Tx) { done = d.sender.StoreKeyed(topicSlot, m) })
-	return done
+	_, refusal := d.Tx.Write(need, func(*journal.Tx) {
+		if !d.sender.StoreKeyed(topicSlot, m) {
+			err = errNotCopied
+		}
+	})
+	return cmp.Or(refusal, err)
 }

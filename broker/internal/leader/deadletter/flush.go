@@ -2,6 +2,7 @@ package deadletter
 
 import (
 	"errors"
+	"time"
 
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
@@ -10,8 +11,11 @@ import (
 )
 
 // The copies in %DLQ%group are made in the background, from the dead letters themselves. A request that removes dead
-// letters therefore makes the pending copies first. If there is no room for a copy, the request proceeds without it,
-// because removing dead letters is how an operator frees space.
+// letters therefore makes the pending copies first, and waits while the log's buffer is full. If the disk is full or a
+// limit is reached, the request proceeds without them, because removing dead letters is how an operator frees space.
+
+// fullBufferPause is the time between two tries of a copy for which the log's buffer has no room.
+const fullBufferPause = 20 * time.Millisecond
 
 // pendingCopies returns the ids of those subscriptions, given by slot, whose dead letters are not all copied yet.
 func (d *Copier) pendingCopies(slots ...uint32) (ids []uint32) {
@@ -35,34 +39,41 @@ func (d *Copier) Flush(slots func() []uint32) {
 		return d.pendingCopies(slots()...), d.State.Leases.Unpublished() // the count bounds the work while more die
 	}()
 	for _, id := range ids {
-		for left := pending; left > 0 && d.Ctx.Err() == nil && d.flushSlice(id); left -= deadTopicSlice {
+		for left := pending; left > 0 && d.Ctx.Err() == nil; {
+			switch more, err := d.flushSlice(id); {
+			case errors.Is(err, journal.ErrBufferFull):
+				time.Sleep(fullBufferPause)
+			case more:
+				left -= deadTopicSlice
+			default:
+				left = 0
+			}
 		}
 	}
 }
 
 // flushSlice copies some dead letters of a subscription, and reports whether more may follow. It takes the lock.
-func (d *Copier) flushSlice(id uint32) bool {
+func (d *Copier) flushSlice(id uint32) (more bool, err error) {
 	d.copying.Lock()
 	defer d.copying.Unlock()
-	rows, group := d.uncopiedOf(id)
-	if group == "" {
-		return false
+	rows, group, err := d.uncopiedOf(id)
+	if err == nil {
+		err = d.copyDead(rows, group, func() bool { return true })
 	}
-	if len(rows) == 0 || !d.copyDead(rows, group, func() bool { return true }) {
+	if err != nil && !errors.Is(err, journal.ErrBufferFull) {
 		d.Logger.Warn("there is no room in the topic of dead letters: dead letters are removed without being copied",
 			"group", group, "topic", protocol.DeadLetterPrefix+group)
-		return false
 	}
-	return true
+	return len(rows) > 0 && err == nil, err
 }
 
-// uncopiedOf is uncopied for a subscription id. group is empty if there is nothing to copy. It takes the lock.
-func (d *Copier) uncopiedOf(id uint32) (rows []node.MessageRow, group string) {
+// uncopiedOf is uncopied for a subscription id. It takes the lock.
+func (d *Copier) uncopiedOf(id uint32) (rows []node.MessageRow, group string, err error) {
 	d.Lock()
 	defer d.Unlock()
 	slot, ok := d.State.Leases.SlotOf(id)
 	if !ok || d.HasFailed.Load() || d.State.Leases.UnpublishedOf(slot) == 0 {
-		return nil, ""
+		return nil, "", nil
 	}
 	return d.uncopied(slot)
 }
