@@ -67,8 +67,10 @@ type broadcastWatch struct {
 	skewPassed chan struct{} // closed shutdownSkew after stopping
 	guardGone  chan struct{}
 
-	mu    sync.Mutex
-	syncs []chan struct{} // one for each unanswered sync line, the oldest first
+	// At most one sync line is unanswered, so that jobs that fail together share a round trip.
+	mu       sync.Mutex
+	sentSync chan struct{} // closed by the answer to the sync line that was sent; nil if there is none
+	nextSync chan struct{} // the same for the line that is sent after that answer; nil if no caller waits for it
 }
 
 // watchBroadcast returns when the guard is able to report signals. The caller must close stopping in the end.
@@ -96,13 +98,22 @@ func (w *broadcastWatch) read() {
 				close(w.seen)
 			}
 		case syncedLine:
-			w.mu.Lock()
-			if len(w.syncs) > 0 {
-				close(w.syncs[0])
-				w.syncs = w.syncs[1:]
-			}
-			w.mu.Unlock()
+			w.finishSync()
 		}
+	}
+}
+
+// finishSync wakes the callers that wait for the guard's answer, and sends the next sync line if any are left.
+func (w *broadcastWatch) finishSync() {
+	w.mu.Lock()
+	answered, next := w.sentSync, w.nextSync
+	w.sentSync, w.nextSync = next, nil
+	w.mu.Unlock()
+	if next != nil {
+		w.guard.send("sync")
+	}
+	if answered != nil {
+		close(answered)
 	}
 }
 
@@ -111,11 +122,19 @@ func (w *broadcastWatch) sync() {
 	if isClosed(w.guardGone) {
 		return
 	}
-	answered := make(chan struct{})
+	// A line that was sent already may have preceded a signal, so the caller needs the answer to a later one.
 	w.mu.Lock()
-	w.syncs = append(w.syncs, answered)
+	if w.nextSync == nil {
+		w.nextSync = make(chan struct{})
+	}
+	answered, isIdle := w.nextSync, w.sentSync == nil
+	if isIdle {
+		w.sentSync, w.nextSync = answered, nil
+	}
 	w.mu.Unlock()
-	w.guard.send("sync")
+	if isIdle {
+		w.guard.send("sync")
+	}
 	select {
 	case <-answered:
 	case <-w.guardGone:

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -44,4 +45,44 @@ func TestBroadcastIsSeenInAnyOrderOfItsSignals(t *testing.T) {
 			<-w.skewPassed
 		})
 	}
+}
+
+func TestJobsThatFailDuringASyncShareTheNextOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		questions, input := io.Pipe()
+		output, answers := io.Pipe()
+		var asked, finished atomic.Int32
+		go func() {
+			for lines := bufio.NewScanner(questions); lines.Scan(); {
+				if asked.Add(1) == 1 { // the line of watchBroadcast
+					fmt.Fprintln(answers, syncedLine)
+				}
+			}
+		}()
+		stopping := make(chan struct{})
+		w := watchBroadcast(&guard{input: input, output: output}, stopping)
+		const jobs = 8
+		for range jobs {
+			go func() {
+				w.hasHappened()
+				finished.Add(1)
+			}()
+			synctest.Wait()
+		}
+
+		for _, want := range []int32{1, jobs} {
+			fmt.Fprintln(answers, syncedLine)
+			synctest.Wait()
+			if got := finished.Load(); got != want {
+				t.Errorf("%d jobs have their answer, want %d", got, want)
+			}
+		}
+		if got := asked.Load() - 1; got != 2 {
+			t.Errorf("the jobs have caused %d sync lines, want 2", got)
+		}
+		close(stopping)
+		input.Close()
+		answers.Close()
+		<-w.skewPassed
+	})
 }

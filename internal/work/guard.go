@@ -27,9 +27,6 @@ const socketDirPrefix = "leasemq-work-"
 // otherwise signal the guard, and look like a broadcast.
 const guardName = "work-guard"
 
-// maxPendingSyncs is more than the number of jobs that can end at the same time.
-const maxPendingSyncs = 1 << 30
-
 // guard is a process that kills the process groups of all children when this process dies. Linux's parent-death signal
 // is not enough: it reaches a shell script, but not the encoder that the script has started.
 //
@@ -112,7 +109,7 @@ const maxExitWait = 5 * time.Second
 func RunGuard(input io.Reader, output io.Writer) {
 	signal.Ignore(syscall.SIGPIPE) // a dead worker does not read output
 	setProcessName(guardName)
-	syncs := make(chan struct{}, maxPendingSyncs)
+	syncs := make(chan struct{}, 1) // the worker sends one sync line at a time
 	defer close(syncs)
 	go reportSignals(output, syncs)
 	groups := map[int]*time.Timer{} // each timer kills its group
