@@ -17,9 +17,9 @@ const maxRounds = 1000
 // sweptFlags are the flags in which the combinations of a sweep differ.
 var sweptFlags = []string{"size", "batch"}
 
-// Sweep is the result of ExecuteSweep, which runs a workload with several combinations of settings. It reports the median and
-// the range of each combination's rounds. A sweep of one round and one combination writes the text, HTML and JSON of
-// that run's Report instead.
+// Sweep is the result of ExecuteSweep, which runs a workload with several combinations of settings. It reports the
+// median and the range of each combination's rounds. A sweep of one round and one combination writes the text, HTML and
+// JSON of that run's Report instead.
 type Sweep struct {
 	rounds  int
 	planned int         // the number of runs

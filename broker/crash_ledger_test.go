@@ -177,8 +177,8 @@ func (l *ledger) doubtGrants(epoch uint32, synced uint64) {
 	}
 }
 
-// overtakeLostGrants notes that acked may have settled its message. If a crash has lost another grant of the message, the
-// broker accepts either receipt, and then refuses the other.
+// overtakeLostGrants notes that acked may have settled its message. If a crash has lost another grant of the message,
+// the broker accepts either receipt, and then refuses the other.
 func (l *ledger) overtakeLostGrants(acked *heldLease) {
 	for _, x := range l.held {
 		x.over = x.over || x.mayBeLost && x.body == acked.body && x.session.group == acked.session.group

@@ -1,7 +1,7 @@
 package consumequeue
 
-// sweepLoop is the file remover, the goroutine that deletes the files of dropped topics and those below a queue's Begin.
-// If the broker crashes first, recovery deletes them.
+// sweepLoop is the file remover, the goroutine that deletes the files of dropped topics and those below a queue's
+// Begin. If the broker crashes first, recovery deletes them.
 func (x *Index) sweepLoop() {
 	defer x.wg.Done()
 	defer x.failOnPanic("index file remover")

@@ -13,8 +13,8 @@ const (
 	sampleBlocks = 8
 )
 
-// pruneDue reports whether enough entries have died since the last pruning. dead is the estimated number of dead entries.
-// The caller must not hold mu.
+// pruneDue reports whether enough entries have died since the last pruning. dead is the estimated number of dead
+// entries. The caller must not hold mu.
 func (x *Index) pruneDue() (dead uint64, due bool) {
 	live, known := x.o.Live()
 	if !known {

@@ -110,8 +110,8 @@ func TestUpgradeOfShardsUnderLoadKeepsEachKeyInOrder(t *testing.T) {
 	t.Logf("the load had %d jobs", sent.Load())
 }
 
-// startOldBroker starts a single broker of the old release, without load. It has the name "a". settings are further lines
-// of its configuration.
+// startOldBroker starts a single broker of the old release, without load. It has the name "a". settings are further
+// lines of its configuration.
 func startOldBroker(t *testing.T, old, settings string) *upgrade {
 	n := &testNode{dir: t.TempDir(), plain: reservedAddr(t), web: reservedAddr(t)}
 	n.config = writeConfig(t, "http: "+n.web+"\n"+settings)
@@ -121,8 +121,8 @@ func startOldBroker(t *testing.T, old, settings string) *upgrade {
 	return u
 }
 
-// checkUpgrade upgrades all nodes, checks that each job runs once, and returns the number of jobs of each group. end ends
-// a node's process.
+// checkUpgrade upgrades all nodes, checks that each job runs once, and returns the number of jobs of each group. end
+// ends a node's process.
 func (u *upgrade) checkUpgrade(addr string, end func(*testNode) error) map[string]uint64 {
 	t := u.t
 	for _, group := range []string{"g", "long", "backlog"} {

@@ -41,8 +41,8 @@ func (r *Relay) targetOf(m *client.Message) int {
 }
 
 // bypass is how a topic's rows flow while some shards cannot take theirs. Those rows stay at the front of the table, so the
-// relay reads past them, in bypass scans from the first row to the last. A shard gets no row from its failure until the next scan,
-// which keeps the order of its keys.
+// relay reads past them, in bypass scans from the first row to the last. A shard gets no row from its failure until the
+// next scan, which keeps the order of its keys.
 //
 // A scan ends at the highest id that existed when it began. A newer row could follow one of its key that has committed
 // behind the scan's position.

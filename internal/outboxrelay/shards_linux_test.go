@@ -124,7 +124,8 @@ func relayWithoutShards(t *testing.T, a *shop) {
 	s.b.expectBodies("t", onB...)
 }
 
-// A scan must not read a row that is newer than itself, because an earlier row of that key may have committed behind it.
+// A scan must not read a row that is newer than itself, because an earlier row of that key may have committed behind
+// it.
 func rowBehindAScan(t *testing.T, s *shop) {
 	table, err := Open(s.url, nil)
 	must(t, err)

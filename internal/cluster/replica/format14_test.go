@@ -37,8 +37,8 @@ func (s *story) leaseByHand(name string) (session uint64, receipt []byte) {
 	return registered.Session, popped.Rows[0].Receipt
 }
 
-// writeVersion14 leaves the number of a site, a list of shards, a stated rule, the unique rules of tags, a topic that is
-// read by broadcast, and an interrupted job.
+// writeVersion14 leaves the number of a site, a list of shards, a stated rule, the unique rules of tags, a topic that
+// is read by broadcast, and an interrupted job.
 func (s *story) writeVersion14(prefix string) {
 	t, name := s.t, prefix+"tagged"
 	s.call(protocol.OpMove, &protocol.MoveRequest{Cancel: true, Force: true}, nil)
@@ -61,8 +61,8 @@ func (s *story) writeVersion14(prefix string) {
 	s.interruptJob(prefix + "interrupted")
 }
 
-// interruptJob leaves a ready job with 15 attempts and one session loss. Attempts 13 and 15 count a loss, and the checkpoint
-// of attempt 14 clears the first.
+// interruptJob leaves a ready job with 15 attempts and one session loss. Attempts 13 and 15 count a loss, and the
+// checkpoint of attempt 14 clears the first.
 func (s *story) interruptJob(name string) {
 	s.createJobs(name, client.TopicOptions{}, client.GroupOptions{MaxSessionLosses: 3}, &client.Message{Body: []byte("interrupted")})
 	for attempt := 1; attempt <= 15; attempt++ {
@@ -95,7 +95,8 @@ func (s *story) awaitExcusedJob() {
 	})
 }
 
-// wantKindsOfVersion14 fails if the disk of a stopped node lacks a record, a kind of change or a row that format 14 has added.
+// wantKindsOfVersion14 fails if the disk of a stopped node lacks a record, a kind of change or a row that format 14 has
+// added.
 func (x *node) wantKindsOfVersion14() {
 	x.wantRecordsAndRows(
 		[]codec.Type{codec.TypeShards, codec.TypeSite, codec.TypeStatedRules, codec.TypeUniqueRule},

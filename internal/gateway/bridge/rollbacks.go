@@ -22,7 +22,8 @@ const (
 	// markTolerance allows for the time between the send and the mark. It must exceed rollbackAge.
 	markTolerance = time.Hour
 
-	// Each rollback round covers the topics in which this gateway has seen transactions, and one in fullRoundEvery all topics.
+	// Each rollback round covers the topics in which this gateway has seen transactions, and one in fullRoundEvery all
+	// topics.
 	roundInterval  = time.Minute
 	fullRoundEvery = 10
 

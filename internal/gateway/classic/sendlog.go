@@ -92,7 +92,8 @@ func (l *sendLog) finish(a *sendAttempt, respond func(repeated bool) (confirmed 
 	}
 }
 
-// forget removes a send of which nothing has reached the broker. A retry stays, because it stands for an earlier attempt.
+// forget removes a send of which nothing has reached the broker. A retry stays, because it stands for an earlier
+// attempt.
 func (l *sendLog) forget(a *sendAttempt) { l.finish(a, func(bool) bool { return !a.isRetry }) }
 
 func (l *sendLog) forgetOld() {

@@ -7,8 +7,9 @@ import (
 )
 
 // This file finds the records that the leader must append so that jobs make progress. A check reads only the table and
-// the state of messages, so it can be repeated at any time. The step patrol (Sweep) alone is enough for progress, also after
-// events that end many jobs at once, and after a change of leader. Checking the entries that have changed only saves time.
+// the state of messages, so it can be repeated at any time. The step patrol (Sweep) alone is enough for progress, also
+// after events that end many jobs at once, and after a change of leader. Checking the entries that have changed only
+// saves time.
 
 // Entry is a job or a child to be checked. It may outlive its entry, in which case a check of it does no harm.
 type Entry struct {

@@ -7,7 +7,8 @@ import "slices"
 // unevenly, and a queue that waits for its index or for a limit misses its turn.
 //
 // A queue with an old backlog therefore takes only one share of unread jobs in its turn. The rest of that pop is a
-// log-order fill (sweep in identifiers): each further share goes to the old backlog whose cursor is furthest back in the log.
+// log-order fill (sweep in identifiers): each further share goes to the old backlog whose cursor is furthest back in
+// the log.
 //
 // A fill only moves unread jobs between the turns of old backlogs, so it starves nothing:
 //
