@@ -54,7 +54,7 @@ func (c *Conn) Deposit(stream io.Writer, deposit []byte) (err error) {
 // Replace sends the current deposit and its revocation in one segment, and leaves a new deposit. All have one size.
 //
 // The new deposit sends that segment, because a cork holds only the last one. One system call carries both frames, so
-// that a kill cannot leave the connection without a deposit.
+// that the connection lacks a deposit only for an instant. The kernel can still end that call between them on a kill.
 func (c *Conn) Replace(stream io.Writer, revocation, deposit []byte) error {
 	c.noteEscape()
 	c.revokes.Store(true)
