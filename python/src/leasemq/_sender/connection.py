@@ -41,8 +41,8 @@ _FEATURES = (
     | wire.FEATURE_MEMORY_HOLD
     | wire.FEATURE_HOLDUP_REASONS
 )
-# A broker of version 0.10 grants all of them, except for those that describe its situation.
-_REQUIRED_FEATURES = _FEATURES & ~(wire.FEATURE_LOGIN | wire.FEATURE_CLUSTER | wire.FEATURE_RELAYED)
+# The literal has the features that every broker of version 0.10 grants, so that a later feature is never required.
+_REQUIRED_FEATURES = _FEATURES & 0x7DF6_B6DE_D8F7_F7FF
 
 # A frozen node neither refuses nor closes connections. These limits keep a fail-over below 3 s.
 _NEXT_ADDRESS_SECONDS = 0.5
