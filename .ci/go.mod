@@ -1,7 +1,7 @@
 // The tools have a module of their own, so that they raise no version in the programs that import leasemq.
 module github.com/leasemq/leasemq/ci
 
-go 1.26.0
+go 1.27.0
 
 tool (
 	golang.org/x/exp/cmd/apidiff

@@ -1,6 +1,6 @@
 module github.com/leasemq/leasemq/bench/peers
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/HdrHistogram/hdrhistogram-go v1.4.0

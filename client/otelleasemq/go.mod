@@ -1,6 +1,6 @@
 module github.com/leasemq/leasemq/client/otelleasemq
 
-go 1.26.0
+go 1.27.0
 
 // In this repository the module builds with the client beside it. Whoever imports it gets at least the version below,
 // which is the oldest that has what it needs.

@@ -1,6 +1,6 @@
 module github.com/leasemq/leasemq/examples/fence
 
-go 1.26.0
+go 1.27.0
 
 replace github.com/leasemq/leasemq => ../..
 
