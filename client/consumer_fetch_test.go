@@ -378,7 +378,6 @@ func TestOthersGoOnBesideALongJobByKey(t *testing.T) {
 	})
 }
 
-// A broker of 0.10 sends this push for every key rule.
 func TestNothingIsTakenAheadOnceTheGroupMayHaveARate(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		b.hello.Features = protocol.Features

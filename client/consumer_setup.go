@@ -48,17 +48,13 @@ func (k *Consumer) register(ctx context.Context, o *RegisterOptions, group Group
 	}
 }
 
-// stateRules applies the order or the fairness that the consumer asks for. If the broker cannot do that,
-// checkGroupIsOrdered logs a warning.
+// stateRules applies the order or the fairness that the consumer asks for.
 func (k *Consumer) stateRules(ctx context.Context, o GroupOptions) error {
 	if !o.Ordered && !o.Fair {
 		return nil
 	}
 	request := protocol.GroupRequest{Name: k.group, Rules: GroupRules{Ordered: o.Ordered, Fair: o.Fair}}
-	if err := k.client.admin(ctx, protocol.OpStateRules, request.Validate(), &request, nil); !errors.Is(err, ErrUnsupported) {
-		return err
-	}
-	return nil
+	return k.client.admin(ctx, protocol.OpStateRules, request.Validate(), &request, nil)
 }
 
 // makeGroup creates the group. It is not an error if another client has just created it.
@@ -79,7 +75,7 @@ type DeclaredTask struct {
 // declareTasks sends the consumer's tasks to the broker until the session ends. The broker keeps them in memory, so they
 // are sent again after a restart or a change of leader. No job depends on them, so a refusal is not an error.
 func (k *Consumer) declareTasks(s *Session) {
-	r := protocol.DeclareTasksRequest{Session: s.id, Topic: k.topic}
+	r := protocol.DeclareTasksRequest{Session: s.id, Topic: k.topic, Program: k.opts.Program}
 	for _, x := range k.opts.Tasks {
 		if len(r.Tasks) == protocol.MaxDeclaredTasks || x.Name == "" || len(x.Name) > protocol.MaxFieldBytes {
 			r.Partial = true
@@ -90,9 +86,6 @@ func (k *Consumer) declareTasks(s *Session) {
 	// The broker keeps one copy of equal lists.
 	slices.SortFunc(r.Tasks, func(a, b protocol.DeclaredTask) int { return strings.Compare(a.Tag, b.Tag) })
 	for wait := (backOff{}); s.ctx.Err() == nil; {
-		if r.Program = ""; k.client.link.limits.Load().programs {
-			r.Program = k.opts.Program
-		}
 		err := k.client.admin(s.ctx, protocol.OpDeclareTasks, r.Validate(), &r, nil)
 		// The first pop may have yet to create the topic.
 		if errors.Is(err, ErrTopicNotFound) || errors.Is(err, ErrDraining) {
@@ -132,13 +125,13 @@ func (k *Consumer) lookForTopic(ctx context.Context) error {
 const newTopicQueues = 8
 
 // createTopicWithPriorities creates a missing topic before the first pop would create it without priorities. If the
-// user or the broker cannot do that, it leaves the topic to the pop, which also reports the errors that end the run.
+// user may not do that, it leaves the topic to the pop, which also reports the errors that end the run.
 func (r *consumerRun) createTopicWithPriorities(ctx context.Context) {
 	var wait backOff
 	for r.k.lookForTopic(ctx) != nil {
 		err := r.k.client.CreateTopicWith(ctx, r.k.topic, TopicOptions{Queues: newTopicQueues, Priorities: true})
 		e, refused := errors.AsType[*StatusError](err)
-		final := []protocol.Status{protocol.TopicExists, protocol.NotAllowed, protocol.Unsupported, protocol.Invalid}
+		final := []protocol.Status{protocol.TopicExists, protocol.NotAllowed, protocol.Invalid}
 		if err == nil || ctx.Err() != nil || endsRun(err) || refused && slices.Contains(final, e.Status) {
 			return
 		}

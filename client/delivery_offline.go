@@ -16,10 +16,6 @@ import (
 // under a lease that never ends. This file runs handlers on such deliveries, with the encoding and the rules for outcomes
 // that producers and consumers use.
 
-func init() {
-	clienthook.Encode, clienthook.Deliver, clienthook.Run = encodeOffline, deliverOffline, runOffline
-}
-
 // offlineLease replaces the broker for a delivery of clienttest. A literal Delivery has a nil offlineLease, which
 // remembers nothing.
 type offlineLease struct {
@@ -103,8 +99,8 @@ func offlineLink() *link {
 	return l
 }
 
-func deliverOffline(payload []byte, group string, earlier []Attempt, steps any) *Delivery {
-	d := &Delivery{offline: &offlineLease{group: group, earlier: earlier, steps: steps.(offlineSteps)}}
+func deliverOffline(payload []byte, group string, earlier []Attempt, steps offlineSteps) *Delivery {
+	d := &Delivery{offline: &offlineLease{group: group, earlier: earlier, steps: steps}}
 	d.stepSupport = clienthook.StepSupport{Admitted: true, HasRecovery: true}
 	var v codec.View
 	d.err = v.Parse(payload)
@@ -113,10 +109,11 @@ func deliverOffline(payload []byte, group string, earlier []Attempt, steps any) 
 }
 
 // runOffline calls h on the caller's goroutine, so that the handler may call the methods of a testing.T.
-func runOffline(ctx context.Context, h BatchHandler, deliveries []*Delivery) []clienthook.Report {
+// maxFailures is the limit of the group, or 0.
+func runOffline(ctx context.Context, h BatchHandler, deliveries []*Delivery, maxFailures int) []clienthook.Report {
 	for _, d := range deliveries {
 		d.offline.saveCheckpoint(d.Checkpoint)
-		d.offline.maxFailures, _ = ctx.Value(clienthook.MaxFailuresKey{}).(int)
+		d.offline.maxFailures = maxFailures
 	}
 	in := handlerInput{deliveries, slices.Clone(deliveries)}
 	ctx = context.WithValue(context.WithValue(ctx, deliveriesKey{}, in.deliveries), batchKey{}, in.batch)

@@ -4,8 +4,6 @@ import (
 	"context"
 	"sync"
 	"time"
-
-	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
 // workContext is the context of a handler. Each call of a handler allocates one, but most handlers are quick and never
@@ -32,7 +30,7 @@ var endedUnused = &cancelState{cause: context.Canceled}
 type handlerCall interface{ deliveries() []*Delivery }
 
 // deliveriesKey is the key under which a handler's context has the []*Delivery of its call, for OutcomesOf.
-type deliveriesKey = clienthook.DeliveriesKey
+type deliveriesKey struct{}
 
 // batchKey is the key under which a handler's context has handlerInput.batch.
 type batchKey struct{}

@@ -82,12 +82,7 @@ func (p producerInternals) SendInKeyOrder(ctx context.Context, topic string, mes
 	return p.Owner.sendInKeyOrder(ctx, topic, messages)
 }
 
-// Released versions of the module otelleasemq use ReportUnsent and plumbing.HasRoomFor, so their signatures must not change.
-
 func (p producerInternals) ReportUnsent(topic string, err error) { p.Owner.reportUnsent(topic, err) }
-
-// HasRoomFor works without a producer too.
-func (producerInternals) HasRoomFor(m *Message, more []Property) bool { return m.hasRoomFor(more...) }
 
 // StepSupport returns what the pop has said about the job's steps. Only tests may change it.
 func (d deliveryInternals) StepSupport() *clienthook.StepSupport { return &d.Owner.stepSupport }
@@ -121,3 +116,23 @@ func (d deliveryInternals) FollowStepRetries(retries func() (n int, ok bool)) {
 // StallsAt returns when the handler will have made no progress for the group's rule --stalled-after, counted from since at
 // the earliest. The zero time means never.
 func (d deliveryInternals) StallsAt(since time.Time) time.Time { return d.Owner.stallsAt(since) }
+
+// The remaining operations need no owner, so they work with a nil one.
+
+func (producerInternals) HasRoomFor(m *Message, more []Property) bool { return m.hasRoomFor(more...) }
+
+func (producerInternals) EncodeOffline(m *Message) ([]byte, error) { return encodeOffline(m) }
+
+func (deliveryInternals) DeliverOffline(payload []byte, group string, earlier []Attempt, steps offlineSteps) *Delivery {
+	return deliverOffline(payload, group, earlier, steps)
+}
+
+func (deliveryInternals) RunOffline(ctx context.Context, h BatchHandler, batch []*Delivery, maxFailures int) []clienthook.Report {
+	return runOffline(ctx, h, batch, maxFailures)
+}
+
+// OfHandler returns the deliveries of the handler that got ctx, or nil.
+func (deliveryInternals) OfHandler(ctx context.Context) []*Delivery {
+	list, _ := ctx.Value(deliveriesKey{}).([]*Delivery)
+	return list
+}

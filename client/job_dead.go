@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,7 +11,6 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 	"golang.org/x/time/rate"
 )
@@ -166,6 +166,9 @@ type DeadOptions struct {
 	// Found is called once before anything is changed, if any dead letters match. Returning an error aborts the call.
 	// The call then takes only jobs that it has counted, so Found may ask a person. It keeps 16 bytes for each of them.
 	Found func(DeadResult) error
+	// Selection ties a call to an earlier dry run, for a program that cannot wait for a person in Found. A dry run stores
+	// the jobs that it counts in it. Any other call takes only the matching jobs that are in it.
+	Selection *Selection
 	// Progress is called after each request that has changed something.
 	Progress func(DeadResult)
 }
@@ -259,11 +262,18 @@ func (r *bulkRun) do(ctx context.Context, pages jobPages) (DeadResult, error) {
 		r.limit = rate.NewLimiter(rate.Limit(o.Rate), r.maxPerRequest)
 	}
 	q.Messages = false
-	if pages.counted, _ = ctx.Value(clienthook.CountedKey{}).(*clienthook.Counted); pages.counted == nil && o.Found != nil && !o.DryRun {
-		pages.counted = new(clienthook.Counted)
+	var matches *Selection // nil if no later pass needs the ids
+	if o.DryRun {
+		matches = o.Selection
+	} else {
+		pages.only = o.Selection
+		if o.Found != nil {
+			matches = new(Selection)
+		}
 	}
 	counted := pages
-	newest, err := r.count(ctx, &counted)
+	newest, err := r.count(ctx, &counted, matches)
+	pages.only = cmp.Or(matches, pages.only)
 	if err == nil && !o.DryRun && r.result.Matched == 0 && q.ID != (MessageID{}) {
 		err = r.noMatch(pages.request.Page.Group, q.ID)
 	}
@@ -295,10 +305,12 @@ func (r *bulkRun) noMatch(group string, id MessageID) error {
 	return &StatusError{Op: r.op, Status: protocol.NotDead, Message: message}
 }
 
-// count counts the matching jobs in r.result, and returns the latest DiedAt among them.
-func (r *bulkRun) count(ctx context.Context, pages *jobPages) (newest time.Time, err error) {
-	if pages.counted != nil {
-		defer pages.counted.Close()
+// count counts the matching jobs in r.result, and returns the latest DiedAt among them. They replace the contents of
+// matches, unless that is nil.
+func (r *bulkRun) count(ctx context.Context, pages *jobPages, matches *Selection) (newest time.Time, err error) {
+	if matches != nil {
+		matches.ids = nil
+		defer matches.sort()
 	}
 	readable := "" // the last topic that was checked; letters are listed by topic
 	for !pages.over {
@@ -308,8 +320,8 @@ func (r *bulkRun) count(ctx context.Context, pages *jobPages) (newest time.Time,
 		}
 		r.result.Matched += uint64(len(page))
 		for i := range page {
-			if pages.counted != nil {
-				pages.counted.Add(page[i].ID)
+			if matches != nil {
+				matches.ids = append(matches.ids, page[i].ID)
 			}
 			if page[i].DiedAt.After(newest) {
 				newest = page[i].DiedAt

@@ -265,14 +265,8 @@ func (p *DelayedPages) Next(ctx context.Context, most int) (list []DelayedInfo, 
 	}
 	p.request.Max = uint16(min(max(most, 0), protocol.MaxListDelayed+1))
 	var answer protocol.ListDelayedAnswer
-	find := protocol.FindDelayedRequest{Page: p.request, Tag: p.Tag, OrderKey: p.OrderKey}
-	if p.c.link.limits.Load().listIDs {
-		find.ListID = p.listID
-	}
+	find := protocol.FindDelayedRequest{Page: p.request, Tag: p.Tag, OrderKey: p.OrderKey, ListID: p.listID}
 	err = p.c.admin(ctx, protocol.OpFindDelayed, find.Validate(), &find, &answer)
-	if errors.Is(err, ErrInvalid) && find.ListID != 0 && !p.c.link.limits.Load().listIDs { // it has reached a node of 0.10
-		return p.Next(ctx, most)
-	}
 	if err != nil {
 		return nil, err
 	}

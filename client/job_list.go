@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -87,7 +86,7 @@ type jobPages struct {
 	q       DeadQuery
 	text    string // q.Error in lower case
 	illegal error
-	counted *clienthook.Counted      // nil unless a bulk call is limited to the jobs that it counts
+	only    *Selection               // if not nil, no other job matches
 	request protocol.ListOpenRequest // LIST_DEAD sends only its Page
 	dead    uint64                   // the total of the last answer to LIST_DEAD
 	sub     uint32                   // the subscription of the last answer to LIST_OPEN
@@ -245,7 +244,7 @@ func (p *jobPages) fits(x *DeadLetter) bool {
 	q := &p.q
 	switch {
 	case q.ID != (MessageID{}) && x.ID != q.ID,
-		p.counted != nil && p.counted.Excludes(x.ID),
+		p.only != nil && !p.only.contains(x.ID),
 		q.Key != "" && x.Key != q.Key,
 		q.Tag != "" && x.Tag != q.Tag, q.Untagged && x.Tag != "",
 		q.Kind != "" && x.Kind != q.Kind && (x.End != AttemptPostponed || q.Kind != ErrorKind(x.End)), // whatever the reason

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -72,7 +71,7 @@ func (c *Client) SuspendedJobs(ctx context.Context, group string, q SuspendedQue
 var (
 	// ErrSignalTooLate means that the job has stopped waiting for the signal, because its time-out had passed.
 	ErrSignalTooLate = errors.New("leasemq: the job's wait for this signal has timed out")
-	// ErrSignalDiffers is the error of task.Job.Signal if the job keeps an earlier signal with another value.
+	// ErrSignalDiffers means that the job keeps an earlier signal with another value.
 	ErrSignalDiffers = errors.New("leasemq: the job already has this signal with another value, which it keeps")
 	// ErrJobEnded means that the job has finished before a signal or a cancellation. It does not say whether an earlier
 	// copy of the signal had arrived.
@@ -91,9 +90,9 @@ var (
 // job.Group may be empty if one group has the topic's name. It may also be empty if only one group reads the topic, unless the
 // job has a tag and that group has not used steps in the last day.
 //
-// Errors: ErrMessageNotFound, ErrSignalTooLate, ErrJobEnded, ErrSignalTooEarly; ErrTooLarge if the value or the job's
-// signals exceed their limit; a *StatusError with protocol.LimitExceeded if the broker has too many steps;
-// ErrStoreFull.
+// Errors: ErrSignalDiffers, with duplicate set; ErrMessageNotFound, ErrSignalTooLate, ErrJobEnded, ErrSignalTooEarly;
+// ErrTooLarge if the value or the job's signals exceed their limit; a *StatusError with StatusLimitExceeded if the broker
+// has too many steps; ErrStoreFull.
 func (c *Client) Signal(ctx context.Context, job JobRef, name string, value []byte) (duplicate bool, err error) {
 	return c.SignalWithKey(ctx, job, name, "", value)
 }
@@ -120,10 +119,7 @@ func (c *Client) SignalWithKey(ctx context.Context, job JobRef, name, key string
 	case protocol.SignalStored, protocol.SignalDuplicate:
 		return a.Outcome == protocol.SignalDuplicate, nil
 	case protocol.SignalDiffers:
-		if ctx.Value(clienthook.RefuseOtherSignalKey{}) != nil {
-			return true, ErrSignalDiffers
-		}
-		return true, nil
+		return true, ErrSignalDiffers
 	case protocol.SignalTooLate:
 		return false, ErrSignalTooLate
 	case protocol.SignalEnded:

@@ -311,7 +311,7 @@ func (l *link) doInTurn(ctx context.Context, c *call) (owned bool, err error) {
 		return l.do(ctx, c)
 	}
 	slots := l.lookups
-	if c.op().IsJobLookup() && l.limits.Load().jobLookups {
+	if c.op().IsJobLookup() {
 		slots = l.jobLookups
 	}
 	select {
@@ -519,29 +519,16 @@ func (l *link) close() {
 // roundTrip sends request and decodes the result into answer. Either may be nil if it has no body. After an error,
 // answer is not touched.
 func (l *link) roundTrip(ctx context.Context, op protocol.Opcode, flags protocol.Flags, request, answer protocol.Body) error {
-	for {
-		c := l.newCall(op, flags, 1<<minFrameClass)
-		if request != nil {
-			c.frame.b = request.Append(c.frame.b)
-		}
-		c.answer = answer
-		usedHigherLimit := len(l.jobLookups) > 0
-		owned, err := l.doInTurn(ctx, c)
-		usedHigherLimit = usedHigherLimit || len(l.jobLookups) > 0
-		if owned {
-			l.free(c)
-		}
-		if !op.IsJobLookup() || !usedHigherLimit || !l.exceededOlderLookupLimit(err) {
-			return err
-		}
+	c := l.newCall(op, flags, 1<<minFrameClass)
+	if request != nil {
+		c.frame.b = request.Append(c.frame.b)
 	}
-}
-
-// exceededOlderLookupLimit reports whether a broker without MaxJobLookups has refused a lookup as one too many. That
-// happens to lookups that were admitted before the client knew the broker, as after a failover during an upgrade.
-func (l *link) exceededOlderLookupLimit(err error) bool {
-	refusal, ok := errors.AsType[*StatusError](err)
-	return ok && refusal.Status == protocol.LimitExceeded && refusal.Detail == protocol.MaxLookups && !l.limits.Load().jobLookups
+	c.answer = answer
+	owned, err := l.doInTurn(ctx, c)
+	if owned {
+		l.free(c)
+	}
+	return err
 }
 
 // roundTripAliased is like roundTrip, for an answer that points into its frame. See Opcode.AnswerAliasesFrame.

@@ -392,9 +392,8 @@ func TestPushBeforeDialReturnsIsHandled(t *testing.T) {
 	})
 }
 
-func TestManyCancellationsShareAFlushUnlessTheBrokerIsOlder(t *testing.T) {
+func TestManyCancellationsShareAFlush(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
-		b.hello.Features |= protocol.FeatureSignalValues
 		c, p := b.client(Options{})
 		start := func(n int, call func(JobRef) error) (waits []func() error) {
 			for range n {
@@ -414,22 +413,6 @@ func TestManyCancellationsShareAFlushUnlessTheBrokerIsOlder(t *testing.T) {
 			p.refuse(r, protocol.TopicNotFound, "")
 		}
 		p.refuse(p.expect(protocol.OpCancel, nil), protocol.TopicNotFound, "")
-
-		// The lookups in flight are repeated on a broker that has only the lower limit.
-		const numInFlight = 2 * protocol.MaxLookups
-		waits = append(waits, start(numInFlight, func(job JobRef) error { _, err := c.FindJob(t.Context(), job); return err })...)
-		expectExactly(numInFlight, protocol.OpFindMessage)
-		b.set(func() { b.hello.Features &^= protocol.FeatureSignalValues })
-		p.close()
-		p = b.accept()
-		for _, r := range expectExactly(numInFlight, protocol.OpFindMessage) {
-			p.answer(r, protocol.LimitExceeded, &protocol.ErrorBody{Detail: protocol.MaxLookups})
-		}
-		for range numInFlight / protocol.MaxLookups {
-			for _, r := range expectExactly(protocol.MaxLookups, protocol.OpFindMessage) {
-				p.refuse(r, protocol.TopicNotFound, "")
-			}
-		}
 		for _, wait := range waits {
 			wantErr(t, wait(), ErrTopicNotFound)
 		}

@@ -12,11 +12,9 @@ import (
 
 const upgradeAdvice = "upgrade the broker"
 
-func TestDialRefusesABrokerThatLacksAFeatureOf010(t *testing.T) {
+func TestDialRefusesABrokerThatLacksAFeatureOf011(t *testing.T) {
 	const situational = protocol.FeatureLogin | protocol.FeatureCluster | protocol.FeatureRelayed | protocol.FeatureWills |
 		protocol.FeatureStoresResults
-	const newer = protocol.FeatureListIDs | protocol.FeatureExpiringTopics | protocol.FeaturePrograms | protocol.FeatureSignalValues |
-		protocol.FeatureUnratedKeys | protocol.FeatureStandbys | protocol.FeatureShardList
 	for rest := protocol.Features; rest != 0; rest &= rest - 1 {
 		bit := bits.TrailingZeros64(rest)
 		bubble(t, func(t *testing.T, b *fakeBroker) {
@@ -25,7 +23,7 @@ func TestDialRefusesABrokerThatLacksAFeatureOf010(t *testing.T) {
 			if err == nil {
 				defer c.Close()
 			}
-			if (situational|newer)&(1<<bit) != 0 {
+			if situational&(1<<bit) != 0 {
 				ok(t, err)
 				return
 			}

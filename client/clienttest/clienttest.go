@@ -27,9 +27,9 @@ import (
 )
 
 var (
-	encode  = clienthook.Encode.(func(*client.Message) ([]byte, error))
-	deliver = clienthook.Deliver.(func([]byte, string, []client.Attempt, any) *client.Delivery)
-	run     = clienthook.Run.(func(context.Context, client.BatchHandler, []*client.Delivery) []clienthook.Report)
+	encode  = clienthook.Of[*client.Producer](nil).EncodeOffline
+	deliver = clienthook.Of[*client.Delivery](nil).DeliverOffline
+	run     = clienthook.Of[*client.Delivery](nil).RunOffline
 )
 
 // serial numbers the messages and the leases of all tests.
@@ -82,7 +82,7 @@ func RunBatch(t testing.TB, h client.BatchHandler, messages ...*client.Message) 
 		batch[i] = NewDelivery(t, m)
 	}
 	var reports []Report
-	for _, x := range run(t.Context(), h, batch) {
+	for _, x := range run(t.Context(), h, batch, 0) {
 		reports = append(reports, newReport(x))
 	}
 	if r := reports[0]; r.Panicked {
@@ -123,6 +123,8 @@ func mustNewJob(t testing.TB, m *client.Message) *Job {
 // Job is a message and the state that a broker keeps between its attempts. A test may set the fields, for example to start
 // at a later attempt. A Job is not safe for concurrent use.
 type Job struct {
+	jobDoor
+
 	ID           client.MessageID // different for each job
 	Topic, Group string           // default: "test"
 	BornAt       time.Time
@@ -148,7 +150,8 @@ func NewJob(m *client.Message) (*Job, error) {
 	}
 	n := serial.Add(1)
 	return &Job{
-		ID: codec.NewMessageID(1, n), Topic: sent.Topic, Group: "test", BornAt: time.Now(), payload: payload, offset: n,
+		jobDoor: jobDoor{},
+		ID:      codec.NewMessageID(1, n), Topic: sent.Topic, Group: "test", BornAt: time.Now(), payload: payload, offset: n,
 		steps: memsteps.New(new(memsteps.Clock), idleChildren{}),
 	}, nil
 }
@@ -177,15 +180,22 @@ func (j *Job) delivery(steps *memsteps.Store) *client.Delivery {
 // The handler's context is cancelled with ctx. To test the loss of a lease or a shutdown, cancel ctx with a cause such as
 // client.ErrLeaseLost or client.ErrShutdown.
 func (j *Job) Run(ctx context.Context, h client.Handler) Report {
-	began := time.Now()
-	steps, ok := ctx.Value(memsteps.ContextKey{}).(*memsteps.Store)
-	if !ok {
-		steps = j.steps
-		steps.Clock.AdvanceTo(steps.Waiting().Deadline)
-	}
+	j.steps.Clock.AdvanceTo(j.steps.Waiting().Deadline)
+	return clienthook.Of(j).Run(ctx, h, j.steps, 0)
+}
+
+// jobInternals has what package tasktest needs beyond the API.
+type (
+	jobInternals struct{ Owner *Job }
+	jobDoor      = clienthook.Door[jobInternals]
+)
+
+// Run makes the next attempt with the given steps, in a group that allows maxFailures, or any number if that is 0.
+func (internals jobInternals) Run(ctx context.Context, h client.Handler, steps *memsteps.Store, maxFailures int) Report {
+	j, began := internals.Owner, time.Now()
 	steps.BeginAttempt()
 	single := func(ctx context.Context, batch []*client.Delivery) error { return h(ctx, batch[0]) }
-	x := run(ctx, single, []*client.Delivery{j.delivery(steps)})[0]
+	x := run(ctx, single, []*client.Delivery{j.delivery(steps)}, maxFailures)[0]
 	r := newReport(x)
 	if r.Outcome != client.OutcomeSuspended {
 		j.Attempts++

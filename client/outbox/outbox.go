@@ -93,7 +93,7 @@ func check(m *client.Message) error {
 	}
 	withoutBody := *m
 	withoutBody.Body = nil
-	_, err := clienthook.Encode.(func(*client.Message) ([]byte, error))(&withoutBody)
+	_, err := clienthook.Of[*client.Producer](nil).EncodeOffline(&withoutBody)
 	return err
 }
 

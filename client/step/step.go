@@ -42,8 +42,7 @@ func deliveries(ctx context.Context) []*client.Delivery {
 	if a := attempt.FromContext(ctx); a != nil {
 		return []*client.Delivery{a.Delivery()}
 	}
-	list, _ := ctx.Value(clienthook.DeliveriesKey{}).([]*client.Delivery)
-	return list
+	return clienthook.Of[*client.Delivery](nil).OfHandler(ctx)
 }
 
 // runningKey is the key of the step's name in the context of its function.

@@ -10,7 +10,6 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/internal/taskjson"
-	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
 // ErrNoResult means that a job is done, but has no result. The result has expired, or the worker has stored none.
@@ -165,7 +164,6 @@ func (j *Job[R]) SignalWithKey(ctx context.Context, name, key string, value any)
 	keyed, hasKeys := j.sender.(interface {
 		SignalWithKey(ctx context.Context, job client.JobRef, name, key string, value []byte) (bool, error)
 	})
-	ctx = context.WithValue(ctx, clienthook.RefuseOtherSignalKey{}, true)
 	text, err := taskjson.Encode(&value, "value")
 	switch {
 	case !isSignaler:

@@ -261,7 +261,7 @@ func TestASecondSignalFailsOnlyIfItsValueDiffers(t *testing.T) {
 		if err := job.Signal(t.Context(), "approved", false); !errors.Is(err, client.ErrSignalDiffers) {
 			t.Errorf("another value gives %v", err)
 		}
-		if duplicate, err := s.(task.Signaler).Signal(t.Context(), job.Ref(), "approved", []byte("false")); !duplicate || err != nil {
+		if duplicate, err := s.(task.Signaler).Signal(t.Context(), job.Ref(), "approved", []byte("false")); !duplicate || !errors.Is(err, client.ErrSignalDiffers) {
 			t.Errorf("the call that reports duplicates gives %t, %v", duplicate, err)
 		}
 	}

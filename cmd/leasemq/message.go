@@ -180,7 +180,7 @@ task, the key begins with the task's name and a colon.`,
 		},
 		RunE: a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
 			duplicate, err := c.SignalWithKey(ctx, job, name, key, value)
-			if err != nil {
+			if err != nil && !errors.Is(err, client.ErrSignalDiffers) {
 				return err
 			}
 			return a.print(map[string]bool{"duplicate": duplicate}, func(w io.Writer) {

@@ -40,9 +40,6 @@ type Children interface {
 	Cancel(client.MessageID)
 }
 
-// ContextKey is the key under which the context of clienttest.Job.Run may have a *Store that replaces the job's own.
-type ContextKey struct{}
-
 // Store holds the steps of one job. It is safe for concurrent use.
 type Store struct {
 	Clock    *Clock

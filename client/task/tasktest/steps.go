@@ -3,13 +3,11 @@ package tasktest
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
 // Signal stores a signal as client.Client.Signal does, without running the job. Tests usually call it through
@@ -30,11 +28,7 @@ func (q *Queue) SignalWithKey(ctx context.Context, ref client.JobRef, name, key 
 	case done, cancelled:
 		return false, client.ErrJobEnded
 	}
-	duplicate, err = e.steps.Signal(name, key, value)
-	if errors.Is(err, client.ErrSignalDiffers) && ctx.Value(clienthook.RefuseOtherSignalKey{}) == nil {
-		err = nil
-	}
-	return duplicate, err
+	return e.steps.Signal(name, key, value)
 }
 
 // CancelJob is like client.Client.CancelJob, but does not cancel the context of a running function, and returns no states.

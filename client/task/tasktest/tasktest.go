@@ -361,8 +361,7 @@ func (q *Queue) attempt(e *entry, from string) {
 	}()
 	// The test's context is cancelled before its cleanup functions run, and they may drain the queue.
 	ctx := context.WithoutCancel(q.t.Context())
-	ctx = context.WithValue(ctx, clienthook.MaxFailuresKey{}, q.maxFailures(e.stored.Topic))
-	r = e.stored.Run(context.WithValue(ctx, memsteps.ContextKey{}, e.steps), q.handler())
+	r = clienthook.Of(e.stored).Run(ctx, q.handler(), e.steps, q.maxFailures(e.stored.Topic))
 	if next = q.stateAfter(e, &r); next == done {
 		e.steps.CancelChildren()
 	}

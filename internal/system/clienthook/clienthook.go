@@ -19,13 +19,6 @@ func (Door[T]) opensTo(T) {}
 // Of returns the internal operations of owner.
 func Of[O interface{ opensTo(T) }, T ~struct{ Owner O }](owner O) T { return T{owner} }
 
-// DeliveriesKey is the key under which the context of a handler has its []*client.Delivery.
-type DeliveriesKey struct{}
-
-// RefuseOtherSignalKey is the key of a context value with which a signal fails if the job keeps another value. It reaches the
-// client through every task.Signaler, whose result cannot tell such a signal from a repetition.
-type RefuseOtherSignalKey struct{}
-
 // UsesOutbox reports that package outbox has made a row in this process. Package client reads it.
 var UsesOutbox atomic.Bool
 

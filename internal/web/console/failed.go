@@ -16,7 +16,6 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/jobsearch"
 	"github.com/leasemq/leasemq/internal/admin/summary"
-	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/text/timetext"
 )
 
@@ -293,13 +292,12 @@ func cancelOpen(
 func (call bulkCall) matching(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 	within, cancel := context.WithTimeout(ctx, lookTime)
 	defer cancel()
-	counted := new(clienthook.Counted)
-	result, err := call(context.WithValue(within, clienthook.CountedKey{}, counted), broker, q, client.BulkOptions{DryRun: true})
+	counted := new(client.Selection)
+	result, err := call(within, broker, q, client.BulkOptions{DryRun: true, Selection: counted})
 	more := err != nil && within.Err() != nil && ctx.Err() == nil
 	if err != nil && !more {
 		return nil, err
 	}
-	counted.Close()
 	return map[string]any{"matched": count(result.Matched), "more": more, "ticket": newTicket(counted, result.Matched)}, nil
 }
 
@@ -319,14 +317,15 @@ func (call bulkCall) act(ctx context.Context, broker *client.Client, q url.Value
 
 // change changes jobs for at most actTime.
 func (call bulkCall) change(ctx context.Context, broker *client.Client, q url.Values) (bulkAnswer, error) {
-	counted, err := ticketOf[clienthook.Counted](q)
+	counted, err := ticketOf[client.Selection](q)
 	if err != nil {
 		return bulkAnswer{}, err
 	}
-	within, cancel := context.WithTimeout(context.WithValue(ctx, clienthook.CountedKey{}, counted), actTime)
+	within, cancel := context.WithTimeout(ctx, actTime)
 	defer cancel()
 	began := time.Now().UTC()
-	result, err := call(within, broker, q, client.BulkOptions{Everything: true}) // the page has shown the count, and asked
+	// The page has shown the count, and asked.
+	result, err := call(within, broker, q, client.BulkOptions{Everything: true, Selection: counted})
 	if err == nil {
 		endTicket(q)
 	} else if within.Err() != nil && ctx.Err() == nil { // the rest is for the next request

@@ -33,6 +33,9 @@ func signal(ctx context.Context, broker *client.Client, job client.JobRef, q url
 		return nil, badRequest{err}
 	}
 	duplicate, err := broker.SignalWithKey(ctx, job, q.Get("name"), q.Get("key"), value)
+	if errors.Is(err, client.ErrSignalDiffers) {
+		err = nil
+	}
 	return map[string]bool{"duplicate": duplicate}, err
 }
 

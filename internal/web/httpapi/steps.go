@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"errors"
 	"net/http"
 
 	"github.com/leasemq/leasemq/client"
@@ -18,7 +19,7 @@ type signaled struct {
 func (x *exchange) signal() error {
 	duplicate, err := x.storeSignal()
 	switch {
-	case err != nil:
+	case err != nil && !errors.Is(err, client.ErrSignalDiffers):
 		return err
 	case duplicate:
 		x.writeJSON(http.StatusOK, signaled{true})

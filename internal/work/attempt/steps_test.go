@@ -192,7 +192,7 @@ func TestSignals(t *testing.T) {
 		r.must(r.c.PauseGroup(r.ctx, "tasks", time.Second))
 		r.work("tasks")
 		signal(ref, "early", "1", false, nil)
-		signal(ref, "early", "2", true, nil)
+		signal(ref, "early", "2", true, client.ErrSignalDiffers)
 		signal(ref, "run", "foreign", false, nil)
 		signal(client.JobRef{ID: ref.ID, Tag: "other"}, "awaited", "", false, client.ErrMessageNotFound)
 		time.Sleep(2 * time.Second)
