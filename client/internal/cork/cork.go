@@ -53,8 +53,8 @@ func (c *Conn) Deposit(stream io.Writer, deposit []byte) (err error) {
 
 // Replace sends the current deposit and its revocation in one segment, and leaves a new deposit. All have one size.
 //
-// The new deposit sends that segment, because a cork holds only the last one. One system call carries both frames, so
-// that the connection lacks a deposit only for an instant. The kernel can still end that call between them on a kill.
+// The new deposit sends that segment, because a cork holds only the last one. One system call carries both frames, and
+// only when the socket has room for both. While Replace waits for that room, the current deposit stays the last frame.
 func (c *Conn) Replace(stream io.Writer, revocation, deposit []byte) error {
 	c.noteEscape()
 	c.revokes.Store(true)

@@ -54,13 +54,25 @@ func (c *Conn) queuedBytes(request uint) (int, error) {
 	return int(n), err
 }
 
-// writeTwoSegments writes first, ends the segment, and writes second. It returns how much of second it has written.
+// writeTwoSegments waits for room, writes first, ends the segment, and writes second. It returns how much of second it has
+// written. A full socket would accept first, which joins the segment before it, and refuse second.
 func (c *Conn) writeTwoSegments(first, second []byte) (int, error) {
 	var written [2]int
-	if err := c.control(func(fd int) error { written = sendBoth(fd, first, second); return nil }); err != nil {
+	raw, err := c.SyscallConn()
+	if err != nil {
 		return 0, err
 	}
-	// A rest is left if the socket is full or broken, or if a sandbox forbids sendmmsg.
+	err = raw.Write(func(fd uintptr) (done bool) {
+		if isFull(int(fd)) {
+			return false
+		}
+		written = sendBoth(int(fd), first, second)
+		return true
+	})
+	if err != nil {
+		return 0, err
+	}
+	// A rest is left if the socket is broken, if the kernel is out of memory, or if a sandbox forbids sendmmsg.
 	if rest := first[written[0]:]; len(rest) > 0 {
 		if _, err := c.writeEndOfSegment(rest); err != nil {
 			return 0, err
@@ -71,6 +83,16 @@ func (c *Conn) writeTwoSegments(first, second []byte) (int, error) {
 		return written[1] + n, err
 	}
 	return len(second), nil
+}
+
+// isFull reports whether less than a third of the socket's buffer is free. If so, the kernel signals when there is room.
+func isFull(fd int) bool {
+	for {
+		ready, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLOUT}}, 0)
+		if err != unix.EINTR {
+			return err == nil && ready == 0
+		}
+	}
 }
 
 // mmsghdr is the struct of that name in sendmmsg(2), which package unix does not wrap.

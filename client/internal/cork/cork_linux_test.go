@@ -2,10 +2,13 @@ package cork
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"testing"
+	"time"
 
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 )
@@ -103,6 +106,25 @@ func TestAKillDuringReplaceLeavesAWill(t *testing.T) {
 		if got, _ := io.ReadAll(peer); string(got) != want {
 			t.Errorf("after %d writes, the peer has received %q, want %q", writes, got, want)
 		}
+	}
+}
+
+func TestAKillWithAFullSocketLeavesAWill(t *testing.T) {
+	own, peer := connect(t)
+	own.SetWriteBuffer(1) // the kernel raises it to its minimum
+	const frameBytes = 64
+	revocation, will := bytes.Repeat(revocation, frameBytes), bytes.Repeat(will, frameBytes)
+	err := own.Deposit(own, will)
+	for err == nil || err == ErrNotHeld { // the peer does not read, so a call blocks in the end
+		own.SetWriteDeadline(time.Now().Add(100 * time.Millisecond))
+		err = own.Replace(own, revocation, will)
+	}
+	if !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Fatal(err)
+	}
+	own.Close()
+	if got, err := io.ReadAll(peer); !bytes.HasSuffix(got, will) {
+		t.Errorf("the last of %d frames is not a will; %v", len(got)/frameBytes, err)
 	}
 }
 
