@@ -166,7 +166,7 @@ func (r *assignedRun) serve(ctx context.Context) error {
 		o := RegisterOptions{
 			ConsumerID: r.opts.ConsumerID, ClientInfo: r.opts.ClientInfo, After: before,
 			OnOutage: r.opts.OnOutage, CloseGrace: r.opts.CloseGrace,
-			will: r.opts.Will, ownedByConsumer: true,
+			will: !r.opts.NoWill, ownedByConsumer: true,
 		}
 		rand.Read(o.nonce[:])
 		if before != nil && !pause(ctx, wait.next()) { // many consumers may have lost their sessions at once

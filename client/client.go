@@ -191,7 +191,7 @@ func (c *Client) Logger() *slog.Logger { return c.link.opts.Logger }
 // SendAsync that neither a callback nor Producer.Flush has reported.
 //
 // Close does not unregister the session of a running Consumer, because handlers may still be working. It cancels them, and
-// their outcomes are not reported. If the Consumer has a will, as in Work, one goroutine keeps the will in place, and the
+// their outcomes are not reported. If the Consumer has a will, one goroutine keeps the will in place, and the
 // jobs move once the process has ended or all handlers have returned. Otherwise, and at the latest, the session ends by
 // its CloseGrace or its timeout. The broker counts no session loss against these jobs, unless Close is called during a
 // panic. Shared sessions stay registered too.

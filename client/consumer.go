@@ -23,8 +23,7 @@ const (
 	maxJobs = protocol.MaxReclaimReceipts
 )
 
-// ConsumerOptions configure a Consumer. Most programs call Client.Work or Client.WorkBatch instead, which set Create
-// and Will. Without Will, the jobs of a killed worker wait for the session timeout.
+// ConsumerOptions configure a Consumer. Most programs call Client.Work or Client.WorkBatch instead, which set Create.
 type ConsumerOptions struct {
 	// ConsumerID identifies the consumer in its group. If another process registers the same id, this consumer is
 	// fenced and Run returns ErrSessionFenced. Default: the host, the process id and a random part. ClientInfo
@@ -104,13 +103,14 @@ type ConsumerOptions struct {
 	// keeps them running through a broker restart, but cancels them with ErrSessionLost if the broker is silent.
 	OnOutage OutageRule
 
-	// Will hands the consumer's jobs over at once if this process dies, but not if its connection is merely lost. The
-	// client leaves a message in the kernel, on a second connection, which the kernel sends when the process ends.
-	// Subprocesses of a dead handler can overlap with the next attempt. Client.Work sets the option.
+	// NoWill turns the consumer's will off, so that the jobs of a killed worker wait for the session timeout. A will hands
+	// them over at once if this process dies, but not if its connection is merely lost. The client leaves a message in
+	// the kernel, on a second connection, which the kernel sends when the process ends. Subprocesses of a dead handler
+	// can overlap with the next attempt.
 	//
 	// A will needs Linux and the default Options.Dialer. Where it is unsupported or refused, the client logs a warning,
-	// and the consumer has a CloseGrace of 700 ms instead. A positive CloseGrace overrides Will.
-	Will bool
+	// and the consumer has a CloseGrace of 700 ms instead. A positive CloseGrace also turns the will off.
+	NoWill bool
 
 	// CloseGrace speeds up the hand-over after a crash. The broker ends the session when its connection has been closed
 	// or reset for this long without a reconnect. The operating system closes the connections of a dead process at
@@ -118,7 +118,7 @@ type ConsumerOptions struct {
 	//
 	// If the client cannot reconnect within three quarters of the time, it cancels the handlers with ErrSessionLost,
 	// unless the broker is known to be down. Do not use CloseGrace through a proxy or load balancer, which can close
-	// the connections of healthy workers. Will does not have that problem.
+	// the connections of healthy workers. A will does not have that problem.
 	//
 	// The range is 100 ms to 5 min. With the default, 0, a lost connection does not end the session. A cluster raises a
 	// shorter grace period to 4 s, so that handlers outlast a fail-over.

@@ -69,6 +69,7 @@ func stageFor(t *testing.T, b *fakeBroker, o ConsumerOptions) *stage {
 			s.settled = append(s.settled, notification{d, err})
 		}
 	}
+	o.NoWill = true // the fake connection would give the consumer a close grace
 	s.k = s.c.Consumer("g", "t", o)
 	return s
 }

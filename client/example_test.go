@@ -176,7 +176,7 @@ func ExampleConsumer_RunAssigned() {
 
 	// By key. Where a consumer has several queues, each has a goroutine of its own, and so needs a map of its own, too.
 	state := map[string]string{}
-	k := c.Consumer("search", "changes", client.ConsumerOptions{Create: true, Will: true})
+	k := c.Consumer("search", "changes", client.ConsumerOptions{Create: true})
 	err = k.RunAssigned(ctx, func(ctx context.Context, d *client.Delivery) error {
 		change, err := d.Body()
 		if err != nil {

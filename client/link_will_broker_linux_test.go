@@ -228,9 +228,9 @@ func TestWhichConsumersGetNoWill(t *testing.T) {
 		consumer   client.ConsumerOptions
 		afterCrash time.Duration
 	}{
-		"no option":     {afterCrash: jobsTimeout},
-		"a close grace": {consumer: client.ConsumerOptions{Will: true, CloseGrace: time.Second}, afterCrash: time.Second},
-		"a dialer":      {dial: ownDialer, consumer: client.ConsumerOptions{Will: true}, afterCrash: fallbackGrace},
+		"NoWill":        {consumer: client.ConsumerOptions{NoWill: true}, afterCrash: jobsTimeout},
+		"a close grace": {consumer: client.ConsumerOptions{CloseGrace: time.Second}, afterCrash: time.Second},
+		"a dialer":      {dial: ownDialer, afterCrash: fallbackGrace},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWillTest(t, 2)
@@ -245,7 +245,7 @@ func TestWhichConsumersGetNoWill(t *testing.T) {
 
 func TestARefusedWillIsOfferedAgain(t *testing.T) {
 	w := newWillTest(t, 1)
-	w.consume(client.Options{}, client.ConsumerOptions{Will: true})
+	w.consume(client.Options{}, client.ConsumerOptions{})
 	w.awaitHandOver(fallbackGrace)
 	w.allow(1)
 	w.awaitHandOver(0)
@@ -253,7 +253,7 @@ func TestARefusedWillIsOfferedAgain(t *testing.T) {
 
 func TestACutStartsTheGraceOfARefusedWill(t *testing.T) {
 	w := newWillTest(t, 1)
-	_, s := w.consume(client.Options{}, client.ConsumerOptions{Will: true})
+	_, s := w.consume(client.Options{}, client.ConsumerOptions{})
 	w.awaitHandOver(fallbackGrace)
 	before := s.AliveUntil()
 	w.cut()
@@ -262,7 +262,7 @@ func TestACutStartsTheGraceOfARefusedWill(t *testing.T) {
 
 func TestAProxyThatShutsDownRefusesNoWill(t *testing.T) {
 	w := newWillTest(t, 2)
-	w.consume(client.Options{}, client.ConsumerOptions{Will: true})
+	w.consume(client.Options{}, client.ConsumerOptions{})
 	w.awaitHandOver(0)
 	main, carrier := <-w.passed, <-w.passed
 	carrier.Close()
@@ -278,7 +278,7 @@ func TestACutStartsTheGraceOfAnEscapedWill(t *testing.T) {
 	// A try fails if the cut comes between a will and its acknowledgement.
 	testwait.Until(t, "the start of the grace", func() bool {
 		w := newWillTest(t, 2)
-		_, s := w.consume(client.Options{}, client.ConsumerOptions{Will: true})
+		_, s := w.consume(client.Options{}, client.ConsumerOptions{})
 		w.awaitHandOver(0)
 		socket, _ := (<-w.carriers).SyscallConn()
 		socket.Control(func(fd uintptr) { syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_CORK, 0) })
@@ -298,7 +298,7 @@ func TestALiveProcessSendsNoWill(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			for range 3 {
 				w := newWillTest(t, 2)
-				c, s := w.consume(client.Options{}, client.ConsumerOptions{Will: true})
+				c, s := w.consume(client.Options{}, client.ConsumerOptions{})
 				w.awaitHandOver(0)
 				w.startJob()
 				before := s.AliveUntil()
@@ -317,7 +317,7 @@ func TestAClosedClientSendsItsWillWhenTheHandlersHaveReturned(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := newWillTest(t, 0)
 			w.direct, w.assigned = true, assigned
-			c, _ := w.consume(client.Options{}, client.ConsumerOptions{Will: true})
+			c, _ := w.consume(client.Options{}, client.ConsumerOptions{})
 			w.awaitHandOver(0)
 			w.startJob()
 			w.outwaitWill(func() { c.Close() })
@@ -367,8 +367,8 @@ func TestAWorkerSaysOnceWhatEndangersItsJobs(t *testing.T) {
 			w.direct = c.direct
 			log := new(warnings)
 			c.dial.Logger = slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn}))
-			worker, _ := w.consume(c.dial, client.ConsumerOptions{Will: true})
-			second := worker.Consumer("h", "t", client.ConsumerOptions{Will: true, Create: true})
+			worker, _ := w.consume(c.dial, client.ConsumerOptions{})
+			second := worker.Consumer("h", "t", client.ConsumerOptions{Create: true})
 			ended := make(chan error)
 			go func() { ended <- second.Run(t.Context(), func(context.Context, *client.Delivery) error { return nil }) }()
 			testwait.Until(t, "the warnings", func() bool { return second.Session() != nil && log.count("has no will") >= c.hasNoWill })

@@ -53,7 +53,7 @@ type RegisterOptions struct {
 
 	// ownedByConsumer means that a Consumer unregisters the session itself, so Client.Close must not.
 	ownedByConsumer bool
-	// will is ConsumerOptions.Will. Other sessions have none, because their work can outlive the process.
+	// will is set by a Consumer, unless it has NoWill. Other sessions have none, because their work can outlive the process.
 	will bool
 	// nonce identifies the registration, so that a retry after an unknown outcome gets the same session. If it is zero,
 	// Register picks a random one.

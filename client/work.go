@@ -24,14 +24,14 @@ func BatchWait(d time.Duration) WorkOption { return func(o *ConsumerOptions) { o
 
 // Work calls h for each of group's jobs in topic until ctx ends, and then shuts down gracefully. It renews the lease while
 // h runs. If this process dies, another worker gets its jobs at once, and a short outage of the network repeats none of
-// them; see ConsumerOptions.Will for the conditions.
+// them; see ConsumerOptions.NoWill for the conditions.
 //
 // Wait for Work to return, or call Client.Close, before the process exits. Otherwise the exit can count as a crash.
 //
 // Work creates the topic and the group if they are missing. A new group gets the profile "jobs": an attempt may take 24
 // hours, and a job is dead after 25 failures.
 //
-// Work is Consumer.Run with the options Create, Profile and Will, and returns the same errors. If the shutdown has to
+// Work is Consumer.Run with the options Create and Profile, and returns the same errors. If the shutdown has to
 // wait for handlers, Work logs that; see ConsumerOptions.FinishWithin. It refuses BatchSize and BatchWait with ErrInvalid.
 func (c *Client) Work(ctx context.Context, group, topic string, h Handler, opts ...WorkOption) error {
 	o := workOptions(opts)
@@ -51,7 +51,7 @@ func (c *Client) WorkBatch(ctx context.Context, group, topic string, h BatchHand
 }
 
 func workOptions(opts []WorkOption) ConsumerOptions {
-	o := ConsumerOptions{Create: true, Profile: protocol.WorkerProfile, Will: true}
+	o := ConsumerOptions{Create: true, Profile: protocol.WorkerProfile}
 	for _, change := range opts {
 		change(&o)
 	}

@@ -48,7 +48,7 @@ func TestWorkBatchHasTheOptionsAndTheGroupRulesOfWork(t *testing.T) {
 			var none *client.BatchError
 			sizes = append(sizes, len(batch))
 			return none
-		}, client.BatchSize(3), client.BatchWait(time.Second), func(o *client.ConsumerOptions) { hasWill = o.Will })
+		}, client.BatchSize(3), client.BatchWait(time.Second), func(o *client.ConsumerOptions) { hasWill = !o.NoWill })
 		if err != nil || !hasWill || !slices.Equal(sizes, []int{3, 2}) {
 			t.Errorf("will %t, batches of %v: %v", hasWill, sizes, err)
 		}

@@ -28,7 +28,7 @@ type WorkerOptions struct {
 	Lease      time.Duration // the length of a lease; 0 for the group's default
 	FinishJobs time.Duration // how long jobs may continue during a shutdown; negative for not at all
 	CloseGrace time.Duration // see client.ConsumerOptions
-	Will       bool          // see client.ConsumerOptions
+	Will       bool          // see client.ConsumerOptions.NoWill
 }
 
 // RunWorker handles jobs until ctx ends, and writes their events to out. A job's body is its name, a space and its
@@ -55,7 +55,7 @@ func RunWorker(ctx context.Context, o WorkerOptions, out io.Writer) error {
 	w := &worker{out: json.NewEncoder(out), cancelled: map[*client.Delivery]bool{}}
 	err = c.Work(ctx, o.Group, o.Topic, w.work, client.Handlers(o.Workers), func(k *client.ConsumerOptions) {
 		k.ConsumerID, k.Invisible, k.FinishWithin, k.OnSettled = o.ConsumerID, o.Lease, o.FinishJobs, w.settled
-		k.Will, k.CloseGrace = o.Will, o.CloseGrace
+		k.NoWill, k.CloseGrace = !o.Will, o.CloseGrace
 		k.Profile = ""
 	})
 	w.say(bench.WorkerEvent{Event: bench.EventEnded, Why: text(err)})

@@ -34,7 +34,7 @@ import (
 // an error if FilterTags or the filter of a group omits one of the tasks, because the group would skip its jobs;
 // client.ErrNotAllowed if a task states a new rule for unique keys, and the user may not manage its topic.
 func (mux *Mux) Work(ctx context.Context, c *client.Client, opts ...client.WorkOption) error {
-	o := client.ConsumerOptions{Will: true}
+	var o client.ConsumerOptions
 	for _, change := range opts {
 		change(&o)
 	}

@@ -67,7 +67,7 @@ func (a *app) workCommand() *cobra.Command {
 		Args:              cobra.ArbitraryArgs,
 		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault),
 		PreRunE: func(c *cobra.Command, args []string) error {
-			o.Consumer.Will = !c.Flags().Changed("close-grace")
+			o.Consumer.NoWill = c.Flags().Changed("close-grace")
 			o.Command, o.Consumer.Profile = args, profile.value
 			o.StdoutIsResult = result.value == "stdout"
 			o.ParseRules = workRulesParser(profile.value)

@@ -39,7 +39,7 @@ func main() {
 		log.Fatal(err)
 	}
 	defer c.Close()
-	counter := c.Consumer("counters", "clicks", client.ConsumerOptions{Create: true, Will: true})
+	counter := c.Consumer("counters", "clicks", client.ConsumerOptions{Create: true})
 	if err := counter.RunAssigned(ctx, count); err != nil {
 		log.Fatal(err)
 	}

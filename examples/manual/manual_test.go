@@ -338,7 +338,7 @@ func TestAssignedQueues(t *testing.T) {
 		return err
 	}}
 
-	search := c.Consumer("search", "changes", client.ConsumerOptions{Create: true, Will: true})
+	search := c.Consumer("search", "changes", client.ConsumerOptions{Create: true})
 	err := search.RunAssigned(ctx, func(ctx context.Context, d *client.Delivery) error {
 		return index.Apply(ctx, d) // one call at a time for each queue
 	})
