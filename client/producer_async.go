@@ -42,9 +42,16 @@ type async struct {
 	unanswered int           // batches that are gathering or in flight
 	unchecked  sendFailures  // since the last Flush
 	unheard    sendFailures  // those among them that had no callback; asyncSends.dropped includes them
+	flushedErr error         // the first failure that a Flush has reported
 }
 
-type callbacks []func(SendResult, error)
+// asyncEntry says who gets the result of one message.
+type asyncEntry struct {
+	done      func(SendResult, error) // may be nil
+	isGrouped bool                    // a SendGroup reports its failure, instead of Flush
+}
+
+type callbacks []asyncEntry
 
 // maxSpare is how many empty callback slices are kept for reuse.
 const maxSpare = 16
@@ -94,7 +101,13 @@ func (a *async) init(maxPending int) {
 //
 // Callbacks run one at a time on a goroutine of the producer. A slow callback delays the others, and their results
 // accumulate in memory. A callback may call SendAsync, but not Flush.
+//
+// To wait for some of a producer's messages, as a handler must, send them through a SendGroup.
 func (p *Producer) SendAsync(ctx context.Context, m *Message, done func(SendResult, error)) error {
+	return p.sendAsync(ctx, m, asyncEntry{done: done})
+}
+
+func (p *Producer) sendAsync(ctx context.Context, m *Message, entry asyncEntry) error {
 	if err := checkTopic(m.Topic); err != nil {
 		return err
 	}
@@ -123,7 +136,7 @@ func (p *Producer) SendAsync(ctx context.Context, m *Message, done func(SendResu
 		l = &lane{key: key}
 		a.lanes[key] = l
 	}
-	if err := p.gather(l, &x, size, done); err != nil {
+	if err := p.gather(l, &x, size, entry); err != nil {
 		p.unreserve(size)
 		return err
 	}
@@ -135,7 +148,7 @@ func (p *Producer) SendAsync(ctx context.Context, m *Message, done func(SendResu
 }
 
 // gather adds x to the gathering batch of l. If x does not fit, gather sends that batch and starts a new one.
-func (p *Producer) gather(l *lane, x *codec.Message, size int, done func(SendResult, error)) error {
+func (p *Producer) gather(l *lane, x *codec.Message, size int, entry asyncEntry) error {
 	fresh := l.gathering == nil
 	if fresh {
 		l.gathering = p.newAsyncBatch(l, size)
@@ -159,10 +172,10 @@ func (p *Producer) gather(l *lane, x *codec.Message, size int, done func(SendRes
 				Message: fmt.Sprintf("a message of %d bytes, limit of a frame %d", size, limit)}
 		}
 		p.launch(l)
-		return p.gather(l, x, size, done)
+		return p.gather(l, x, size, entry)
 	}
 	b.size += size
-	b.callbacks = append(b.callbacks, done)
+	b.callbacks = append(b.callbacks, entry)
 	return nil
 }
 
@@ -294,14 +307,14 @@ func (b *asyncBatch) requestErr() error {
 // callBack calls the callback of each message in b with its result.
 func (p *Producer) callBack(b *asyncBatch) {
 	c, err := b.call, b.requestErr()
-	for i, done := range b.callbacks {
+	for i, entry := range b.callbacks {
 		var r SendResult
 		if r.Err = err; err == nil {
 			r.set(&c.send, i)
 		}
 		switch {
-		case done != nil:
-			done(r, r.Err)
+		case entry.done != nil:
+			entry.done(r, r.Err)
 		case r.Err != nil:
 			p.logUnsent(b.lane.key.topic, r.Err)
 		}
@@ -330,9 +343,9 @@ func (p *Producer) logUnsent(topic string, err error) {
 // Flush sends the queued messages, and waits until all earlier calls of SendAsync have their results and their
 // callbacks have returned. Do not call it from a callback.
 //
-// Flush fails if any message of SendAsync has failed since the previous Flush, with or without a callback. The error states
-// their number, and wraps the first failure. Each failure is reported once, so goroutines that need their own results
-// should use separate producers.
+// Flush fails if any message of Producer.SendAsync has ever failed, with or without a callback, because it cannot know whose
+// message that was. The error wraps the first failure since the previous Flush, if there is one. Use a SendGroup if the
+// producer is shared, or if it must go on after a failure.
 func (p *Producer) Flush(ctx context.Context) error {
 	a := &p.async
 	a.mu.Lock()

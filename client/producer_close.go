@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,10 +31,18 @@ func (f *sendFailures) add(err error) {
 	}
 }
 
+// err returns nil if no message has failed.
+func (f *sendFailures) err() error {
+	if f.count == 0 {
+		return nil
+	}
+	return fmt.Errorf("leasemq: %d of the messages failed, the first with: %w", f.count, f.first)
+}
+
 // noteFailures counts the failed messages of a batch that has finished. The caller holds async.mu.
 func (p *Producer) noteFailures(b *asyncBatch) {
 	err := b.requestErr()
-	for i, done := range b.callbacks {
+	for i, entry := range b.callbacks {
 		if err == nil && b.call.send.Results[i].Status == protocol.OK {
 			continue
 		}
@@ -41,11 +50,13 @@ func (p *Producer) noteFailures(b *asyncBatch) {
 		if err == nil {
 			r.set(&b.call.send, i)
 		}
-		p.async.unchecked.add(r.Err)
+		if !entry.isGrouped {
+			p.async.unchecked.add(r.Err)
+		}
 		switch sends := &p.link.asyncSends; {
 		case sends.closing.Load():
 			sends.addDropped(r.Err)
-		case done == nil:
+		case entry.done == nil:
 			p.noteUnheard(r.Err)
 		}
 	}
@@ -67,10 +78,13 @@ func (p *Producer) takeFailures() error {
 		p.link.asyncSends.forget(a.unheard)
 	}
 	a.unchecked, a.unheard = sendFailures{}, sendFailures{}
-	if failed.count == 0 {
-		return nil
+	if failed.count == 0 && a.flushedErr != nil {
+		// The failure is not wrapped, or a caller that sends again after it would store its messages without end.
+		return fmt.Errorf("leasemq: Flush keeps failing after a failed send, because that message may be the caller's; "+
+			"use Producer.NewSendGroup to wait for your own messages. The send failed with: %v", a.flushedErr)
 	}
-	return fmt.Errorf("leasemq: %d of the messages failed, the first with: %w", failed.count, failed.first)
+	a.flushedErr = cmp.Or(a.flushedErr, failed.first)
+	return failed.err()
 }
 
 // asyncSends lets Client.Close finish the messages of SendAsync. It knows only the producers that have unanswered

@@ -69,7 +69,7 @@ func TestCloseSendsWhatIsQueuedOrFails(t *testing.T) {
 	}
 }
 
-func TestFlushReportsEachFailureOnce(t *testing.T) {
+func TestFlushKeepsFailingAfterAnotherCallerHasSeenTheFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := brokertest.Start(t).Producer(client.ProducerOptions{})
 		queueTen(t, p, client.Message{Topic: "missing"}, nil)
@@ -78,7 +78,7 @@ func TestFlushReportsEachFailureOnce(t *testing.T) {
 			!strings.Contains(err.Error(), `"leasemq topic create missing", or set Create`) {
 			t.Errorf("the first check: %v", err)
 		}
-		if err := p.Flush(t.Context()); err != nil {
+		if err := p.Flush(t.Context()); err == nil || errors.Is(err, client.ErrTopicNotFound) || !strings.Contains(err.Error(), "NewSendGroup") {
 			t.Errorf("the second check: %v", err)
 		}
 	})

@@ -128,10 +128,13 @@ func (p *ShardedProducer) sendPart(ctx context.Context, shard int, topic string,
 // SendAsync is like Producer.SendAsync. Each shard has its own MaxPending, and the callbacks of different shards can
 // run at the same time.
 func (p *ShardedProducer) SendAsync(ctx context.Context, m *Message, done func(SendResult, error)) error {
+	return p.sendAsync(ctx, m, asyncEntry{done: done})
+}
+
+func (p *ShardedProducer) sendAsync(ctx context.Context, m *Message, entry asyncEntry) error {
 	shard := p.route(m)
-	named := done
-	if done != nil {
-		named = func(r SendResult, err error) {
+	if done := entry.done; done != nil {
+		entry.done = func(r SendResult, err error) {
 			r.Err = err
 			p.nameShard(&r, shard)
 			done(r, r.Err)
@@ -139,7 +142,7 @@ func (p *ShardedProducer) SendAsync(ctx context.Context, m *Message, done func(S
 	}
 	refused := SendResult{Err: p.refusal(shard)}
 	if refused.Err == nil {
-		refused.Err = p.producers[shard].SendAsync(ctx, m, named)
+		refused.Err = p.producers[shard].sendAsync(ctx, m, entry)
 	}
 	p.nameShard(&refused, shard)
 	return refused.Err

@@ -405,6 +405,16 @@ func TestNoRoomForTheContext(t *testing.T) {
 	})
 }
 
+func TestASendGroupIsTraced(t *testing.T) {
+	onStage(t, func(s *stage) {
+		sends := WrapProducer(s.client.Producer(client.ProducerOptions{}), s.options...).NewSendGroup()
+		s.check(sends.SendAsync(s.Context(), &client.Message{Topic: "missing"}, nil))
+		if err := sends.Wait(s.Context()); !errors.Is(err, client.ErrTopicNotFound) || len(s.spans("send missing")) != 1 {
+			t.Errorf("%d spans, and Wait returns %v", len(s.spans("send missing")), err)
+		}
+	})
+}
+
 // A send that fails is told by its span and by the metrics; one of SendAsync without a callback by the log, too.
 func TestRefusedSends(t *testing.T) {
 	onStage(t, func(s *stage) {

@@ -14,8 +14,8 @@ import (
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
-// Producer is a client.Producer whose Send, SendBatch, SendBatchInto and SendAsync create spans and metrics, and
-// propagate the trace context. Its other methods are unchanged.
+// Producer is a client.Producer whose Send, SendBatch, SendBatchInto, SendAsync and send groups create spans and
+// metrics, and propagate the trace context. Its other methods are unchanged.
 type Producer struct {
 	*client.Producer
 	telemetry *telemetry
@@ -51,16 +51,42 @@ func (p *Producer) SendBatchInto(ctx context.Context, topic string, messages []*
 
 // SendAsync calls client.Producer.SendAsync within a span, which ends before done is called.
 func (p *Producer) SendAsync(ctx context.Context, m *client.Message, done func(client.SendResult, error)) error {
-	topic := m.Topic
-	ctx, s := p.begin(ctx, topic, m)
+	if topic := m.Topic; done == nil {
+		done = func(_ client.SendResult, err error) {
+			if err != nil {
+				clienthook.Of(p.Producer).ReportUnsent(topic, err)
+			}
+		}
+	}
+	return p.sendAsync(ctx, p.Producer, m, done)
+}
+
+// SendGroup is a client.SendGroup whose SendAsync works like that of Producer.
+type SendGroup struct {
+	*client.SendGroup
+	producer *Producer
+}
+
+// NewSendGroup returns an empty group that sends through p.
+func (p *Producer) NewSendGroup() *SendGroup { return &SendGroup{p.Producer.NewSendGroup(), p} }
+
+// SendAsync calls client.SendGroup.SendAsync within a span, which ends before done is called.
+func (g *SendGroup) SendAsync(ctx context.Context, m *client.Message, done func(client.SendResult, error)) error {
+	return g.producer.sendAsync(ctx, g.SendGroup, m, done)
+}
+
+type asyncSender interface {
+	SendAsync(context.Context, *client.Message, func(client.SendResult, error)) error
+}
+
+func (p *Producer) sendAsync(ctx context.Context, to asyncSender, m *client.Message, done func(client.SendResult, error)) error {
+	ctx, s := p.begin(ctx, m.Topic, m)
 	sent := s.messages[0]
 	s.messages = nil // do not retain the message until the answer arrives
-	err := p.Producer.SendAsync(ctx, sent, func(r client.SendResult, err error) {
+	err := to.SendAsync(ctx, sent, func(r client.SendResult, err error) {
 		s.endOne(r, err)
 		if done != nil {
 			done(r, err)
-		} else if err != nil {
-			clienthook.Of(p.Producer).ReportUnsent(topic, err)
 		}
 	})
 	if err != nil {

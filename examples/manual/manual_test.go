@@ -201,18 +201,14 @@ func TestSendAsync(t *testing.T) {
 	p := c.Producer(client.ProducerOptions{Create: true})
 	clicks := slices.Repeat([][]byte{[]byte("click")}, 100)
 	example := func() error {
+		sends := p.NewSendGroup()
 		for _, click := range clicks {
 			m := &client.Message{Topic: "clicks", Body: click}
-			err := p.SendAsync(ctx, m, func(_ client.SendResult, err error) {
-				if err != nil {
-					log.Println("send failed:", err)
-				}
-			})
-			if err != nil {
+			if err := sends.SendAsync(ctx, m, nil); err != nil {
 				return err
 			}
 		}
-		return p.Flush(ctx) // waits for all results, and fails if a send has failed
+		return sends.Wait(ctx) // waits for all results, and fails if a send has failed
 	}
 	must(t, example())
 	wantBacklog(ctx, t, c, "clicks", 100, 0)
