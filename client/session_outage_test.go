@@ -137,7 +137,7 @@ func TestWorkStopsInSilence(t *testing.T) {
 				s.by[op] = make(chan request, 100)
 			}
 			go s.sort(s.p)
-			s.k = c.Consumer("g", "t", ConsumerOptions{NoRenewals: true})
+			s.k = c.Consumer("g", "t", ConsumerOptions{NoRenewals: true, NoWill: true})
 			s.run(h.handle)
 			s.giveRows(func(r *protocol.LeaseRow) { r.RemainingMs = 3_600_000 }, "m")
 			d := within(h.begun)

@@ -297,7 +297,7 @@ func (w *worker) worksOn() {
 	ctx, stop := context.WithCancel(w.t.Context())
 	defer stop()
 	handled := make(chan client.MessageID, 2*messages)
-	consumer := w.client.Consumer(w.name, w.name, client.ConsumerOptions{ConsumerID: w.name, Workers: 4, OnSettled: func(d *client.Delivery, err error) {
+	consumer := w.client.Consumer(w.name, w.name, client.ConsumerOptions{ConsumerID: w.name, Workers: 4, NoWill: true, OnSettled: func(d *client.Delivery, err error) {
 		if err != nil {
 			w.t.Errorf("message %v: %v", d.ID, err)
 		}

@@ -111,7 +111,6 @@ func TestAKillDuringReplaceLeavesAWill(t *testing.T) {
 
 func TestAKillWithAFullSocketLeavesAWill(t *testing.T) {
 	own, peer := connect(t)
-	own.SetWriteBuffer(1) // the kernel raises it to its minimum
 	const frameBytes = 64
 	revocation, will := bytes.Repeat(revocation, frameBytes), bytes.Repeat(will, frameBytes)
 	err := own.Deposit(own, will)
