@@ -12,7 +12,7 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, Self
 
 ROOT = Path(__file__).resolve().parents[2]
 DIR = Path(os.environ["IN_TEST_CLUSTER"])
@@ -22,7 +22,6 @@ REGISTRY = "registry.example.com"
 MACHINES = ["n1", "n2", "n3"]
 VOLUMES_PER_MACHINE = 6
 SMALL = "resources.requests.cpu=50m"  # leaves room on machines that have only two cores
-_Self = TypeVar("_Self")
 
 
 class Failure(Exception):
@@ -95,7 +94,7 @@ class Namespace:
         apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": self.name, "labels": labels}})
         wait_until("pods can be created", lambda: self.get("serviceaccounts")["items"])
 
-    def __enter__(self: _Self) -> _Self:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, failure: object, *_: object) -> None:

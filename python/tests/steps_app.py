@@ -10,7 +10,7 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import leasemq
@@ -68,7 +68,7 @@ class Approval:
 
 def pair() -> tuple[uuid.UUID, Approval]:
     note("pair")
-    return uuid.uuid4(), Approval("ann", datetime.now(timezone.utc))
+    return uuid.uuid4(), Approval("ann", datetime.now(UTC))
 
 
 @app.task(retries=0)
@@ -89,7 +89,7 @@ def replay() -> list[int]:
     id, approval = step.run("pair", pair)
     note(f"{id!r} {approval.at.isoformat()}")
     step.sleep("nap", SHORT)
-    step.sleep("past", datetime(2000, 1, 1, tzinfo=timezone.utc))
+    step.sleep("past", datetime(2000, 1, 1, tzinfo=UTC))
     return [current_job().attempt, current_job().failures]
 
 
@@ -840,10 +840,10 @@ async def awaits_approvers() -> None:
 
 @app.task(steps=True)
 def uses_short_forms() -> list[str]:
-    due = step.run("due", lambda: datetime.now(timezone.utc) + timedelta(seconds=SHORT))
+    due = step.run("due", lambda: datetime.now(UTC) + timedelta(seconds=SHORT))
     values = step.run("now", time.time), step.run("id", uuid.uuid4), step.run("mix", lambda: {"a": (b"\xff", {1}, "x")})
     note(repr(values))
-    step.sleep("nap", due - datetime.now(timezone.utc))
+    step.sleep("nap", due - datetime.now(UTC))
     step.sleep("past", timedelta(days=-1))
     return [type(values[0]).__name__, type(values[1]).__name__, repr(values[2])]
 

@@ -6,7 +6,7 @@ import re
 import shutil
 import subprocess
 import sys
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from conftest import PATIENCE, code_blocks, wait_for
@@ -81,7 +81,7 @@ def test_a_result_follows_its_task_and_survives_a_restart(site):
     site.configure()
     enqueued = []
     signals.task_enqueued.connect(keep := lambda task_result, **_: enqueued.append(task_result))
-    began = datetime.now(timezone.utc) - timedelta(milliseconds=10)
+    began = datetime.now(UTC) - timedelta(milliseconds=10)
     result = tasks.block.using(priority=7, queue_name="mail").enqueue(path="go")
     signals.task_enqueued.disconnect(keep)
     assert enqueued == [result] == [fresh(result)]
@@ -95,7 +95,7 @@ def test_a_result_follows_its_task_and_survives_a_restart(site):
     (site.project.directory / "go").touch()
     done = wait_for(lambda: (now := fresh(result)).is_finished and now, "the result")
     assert (done.status, done.return_value, done.errors, done.worker_ids) == ("SUCCESSFUL", None, [], result.worker_ids)
-    assert done.enqueued_at <= done.started_at <= done.finished_at <= datetime.now(timezone.utc)
+    assert done.enqueued_at <= done.started_at <= done.finished_at <= datetime.now(UTC)
     assert site.signals(result) == ["RUNNING", "SUCCESSFUL"]
 
     site.project.broker.restart()
@@ -158,7 +158,7 @@ def test_times_keep_their_order_if_their_sources_disagree(site, monkeypatch):
 
 def test_priorities_delays_and_queues(site):
     site.configure(queues=[])
-    tomorrow = datetime.now(timezone.utc) + timedelta(days=1)
+    tomorrow = datetime.now(UTC) + timedelta(days=1)
     normal, low, high = (tasks.echo.using(priority=priority).enqueue() for priority in (0, -1, 100))
     delayed, due = (tasks.echo.using(run_after=at).enqueue() for at in (tomorrow, tomorrow - timedelta(days=2)))
     other, cancelled = (tasks.echo.using(queue_name=queue).enqueue() for queue in ("gpu", "default"))

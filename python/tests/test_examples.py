@@ -7,7 +7,7 @@ import shutil
 import subprocess
 import sys
 import venv
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -109,7 +109,7 @@ def test_the_page_on_steps(tmp_path):
 
 
 def test_the_task_that_was_ported_from_celery_runs_six_times():
-    app, now, calls = leasemq.App(), datetime.now(timezone.utc), []
+    app, now, calls = leasemq.App(), datetime.now(UTC), []
 
     def post(*arguments):
         calls.append(arguments)

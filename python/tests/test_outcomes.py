@@ -3,7 +3,7 @@
 import asyncio
 import subprocess
 import sys
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
 
@@ -14,7 +14,7 @@ from conftest import PATIENCE, wait_for
 import leasemq
 from leasemq.testing import Broker, inline
 
-NOW = datetime(2026, 12, 27, 1, 30, tzinfo=timezone.utc)
+NOW = datetime(2026, 12, 27, 1, 30, tzinfo=UTC)
 RECEIPT = a.Receipt(7, NOW, Decimal("1.10"), b"\xfb\xff")
 
 

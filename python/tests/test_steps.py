@@ -5,7 +5,7 @@ import errno
 import os
 import subprocess
 import sys
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -187,7 +187,7 @@ def test_the_first_signal_wins_and_cannot_fill_in_another_kind_of_step(world):
     job = tasks.approve.options(unique_key="order 7").send(None)
     assert job.signal("own", 5)
     world.reach(job, "suspended", "approved")
-    approval = Approval("ann", datetime(2026, 1, 2, tzinfo=timezone.utc))
+    approval = Approval("ann", datetime(2026, 1, 2, tzinfo=UTC))
     assert tasks.approve.job(unique_key="order 7").signal("approved", approval)
     assert not job.signal("approved", Approval("bob"))
     with pytest.raises(leasemq.JobNotFound):

@@ -24,10 +24,10 @@ if TYPE_CHECKING:
 class Till:
     cents: int
 
-    def total(self, unknown: "Fraction | None" = None) -> "Decimal":
+    def total(self, unknown: "Fraction | None" = None) -> "Decimal":  # noqa: UP037
         return Decimal(self.cents) / 100
 
-    def __call__(self) -> "set[int]":
+    def __call__(self) -> "set[int]":  # noqa: UP037
         return {self.cents}
 
 

@@ -11,7 +11,7 @@ import subprocess
 import sys
 from collections import deque
 from dataclasses import dataclass
-from datetime import date, datetime, timedelta, timezone
+from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from pathlib import Path
 from typing import Annotated, Any
@@ -26,7 +26,7 @@ import leasemq
 from leasemq._sender import tracking
 from leasemq.testing import Broker, inline
 
-NOW = datetime(2026, 12, 27, 1, 30, tzinfo=timezone.utc)
+NOW = datetime(2026, 12, 27, 1, 30, tzinfo=UTC)
 
 
 class Color(enum.Enum):

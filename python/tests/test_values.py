@@ -12,7 +12,7 @@ import sqlite3
 from collections import OrderedDict, deque
 from collections.abc import Generator, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from fractions import Fraction
 from ipaddress import IPv4Address
@@ -35,7 +35,7 @@ from leasemq._schema import Schemas
 from leasemq._stepvalues import codec_of_type, decode_saved, encode
 from leasemq.testing import inline
 
-NOW = datetime(2026, 12, 27, 1, 30, tzinfo=timezone.utc)
+NOW = datetime(2026, 12, 27, 1, 30, tzinfo=UTC)
 SECRET = pydantic.SecretStr("hunter2")
 DEQUES = [(deque, deque)] if Version(pydantic.VERSION) >= Version("2.14") else []
 
@@ -101,7 +101,7 @@ class Total(pydantic.BaseModel):
 
 class Camel(pydantic.BaseModel, alias_generator=pydantic.AliasGenerator(serialization_alias=to_camel)):
     line_totals: list[Total] = []
-    next_page: "Camel | None" = None
+    next_page: Camel | None = None
 
 
 class Renamed(pydantic.BaseModel, validate_by_name=False):
@@ -705,7 +705,7 @@ def test_the_items_of_an_iterable_are_checked():
             as_argument(annotation, value)
     assert as_argument(Iterable[int], (n for n in (1, 2))) == [1, 2]
     assert as_argument(Iterable[str] | None, {"a": 1}) == ["a"]
-    assert next(as_argument(Generator[int, None, None], (n for n in (1, 2)))) == 1
+    assert next(as_argument(Generator[int], (n for n in (1, 2)))) == 1
     assert list(as_argument(Lazy, Lazy(numbers=[1, 2])).numbers) == [1, 2]
 
 
@@ -954,8 +954,8 @@ def test_a_validator_may_make_an_iterator_of_a_list(carry):
 
 @dataclass
 class Folder:
-    children: list["Folder"]
-    parent: Annotated["Folder | None", pydantic.PlainSerializer(lambda _: None)] = None
+    children: list[Folder]
+    parent: Annotated[Folder | None, pydantic.PlainSerializer(lambda _: None)] = None
 
     def __post_init__(self):
         for child in self.children:
@@ -995,7 +995,7 @@ class Color(enum.Enum):
 # These values avoid what pydantic rounds or replaces: surrogates, offsets with seconds, and large ints for a float.
 TEXT = st.text(max_size=4) | st.sampled_from(["done", "1", "red", "P1D"])
 OFFSETS = st.integers(-23 * 60, 23 * 60).map(lambda minutes: timedelta(minutes=minutes))
-ZONES = st.none() | OFFSETS.map(timezone) | st.just(timezone.utc)
+ZONES = st.none() | OFFSETS.map(timezone) | st.just(UTC)
 LEAVES = {
     None: st.none(),
     bool: st.booleans(),

@@ -32,7 +32,7 @@ def start_report(request: HttpRequest) -> JsonResponse:
 def show_report(request: HttpRequest, id: str) -> JsonResponse:
     try:
         return describe(sum_revenue.get_result(id))
-    except (TaskResultDoesNotExist, TaskResultMismatch, NotImplementedError):  # not every backend keeps results
+    except TaskResultDoesNotExist, TaskResultMismatch, NotImplementedError:  # not every backend keeps results
         raise Http404 from None
 
 

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mappin
 from contextlib import ExitStack, asynccontextmanager, contextmanager
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Any, ParamSpec, TypeAlias, TypeVar, overload
+from typing import Any, overload
 
 from . import _rules
 from ._definition import DEFAULT_TOPIC, Definition, UniqueRule, UniqueUntil, check_switch
@@ -18,15 +18,7 @@ from ._sender.sender import Sender
 from ._signature import check_function, check_signature
 from ._task import AsyncTask, RemoteTaskDecorator, Task, TaskDecorator, TaskSender
 
-_P = ParamSpec("_P")
-_R = TypeVar("_R")
-_Handler = TypeVar("_Handler", bound=Callable[[Job], object])
-_BatchHandler = TypeVar("_BatchHandler", bound=Callable[[list[Job]], object])
-_Function = TypeVar("_Function", bound=Callable[[Any], object])
-_Hook = TypeVar("_Hook", bound=Callable[[], object])
-_Around = TypeVar("_Around", bound=Callable[[Any], Iterator[object] | AsyncIterator[object]])
-
-AroundHook: TypeAlias = Callable[[Any], Any]
+type AroundHook = Callable[[Any], Any]
 """Takes the argument of a handler, and returns a context manager or an asynchronous one."""
 
 _MAX_CONCURRENCY = 4096
@@ -142,9 +134,9 @@ class _TaskDecorators:
         raise NotImplementedError
 
     @overload
-    def task(self, function: Callable[_P, Coroutine[Any, Any, _R]], /) -> AsyncTask[_P, _R]: ...  # type: ignore[overload-overlap]
+    def task[**P, R](self, function: Callable[P, Coroutine[Any, Any, R]], /) -> AsyncTask[P, R]: ...  # type: ignore[overload-overlap]
     @overload
-    def task(self, function: Callable[_P, _R], /) -> Task[_P, _R]: ...
+    def task[**P, R](self, function: Callable[P, R], /) -> Task[P, R]: ...
     @overload
     def task(
         self,
@@ -329,7 +321,7 @@ class App(Sender, _TaskDecorators):
         settings = TaskSettings(int(concurrency), _rules.encode(rules), UniqueRule.parse(unique_for, unique_until))
         self._registry.configure_tasks(topic, settings)
 
-    def handler(
+    def handler[H: Callable[[Job], object]](
         self,
         topic: str,
         *,
@@ -338,7 +330,7 @@ class App(Sender, _TaskDecorators):
         result: bool = False,
         steps: bool = False,
         **rules: _rules.Rule,
-    ) -> Callable[[_Handler], _Handler]:
+    ) -> Callable[[H], H]:
         """Registers a ``def`` or ``async def`` function that takes a Job, and returns the function unchanged.
 
         Each worker process runs up to ``concurrency`` jobs of this handler at the same time, in threads or in tasks.
@@ -353,7 +345,7 @@ class App(Sender, _TaskDecorators):
         """
         return self._subscribe(topic, group, concurrency, rules, None, result, check_switch("steps", steps))
 
-    def batch_handler(
+    def batch_handler[H: Callable[[list[Job]], object]](
         self,
         topic: str,
         *,
@@ -363,7 +355,7 @@ class App(Sender, _TaskDecorators):
         concurrency: int = 1,
         result: bool = False,
         **rules: _rules.Rule,
-    ) -> Callable[[_BatchHandler], _BatchHandler]:
+    ) -> Callable[[H], H]:
         """Like handler, for a function that takes a list of jobs. ``concurrency`` counts batches.
 
         A batch starts when it has ``size`` jobs, or ``wait`` seconds after the handler could have started its first
@@ -378,7 +370,7 @@ class App(Sender, _TaskDecorators):
         batch = Batch(size, milliseconds("wait", wait) / 1000)
         return self._subscribe(topic, group, concurrency, rules, batch, result, False)
 
-    def _subscribe(
+    def _subscribe[F: Callable[[Any], object]](
         self,
         topic: str,
         group: str,
@@ -387,7 +379,7 @@ class App(Sender, _TaskDecorators):
         batch: Batch | None,
         result: bool,
         steps: bool,
-    ) -> Callable[[_Function], _Function]:
+    ) -> Callable[[F], F]:
         check_name("group", group)
         check_name("topic", topic.removeprefix("%DLQ%") if isinstance(topic, str) else topic)
         check_count("concurrency", concurrency)
@@ -396,7 +388,7 @@ class App(Sender, _TaskDecorators):
         check_switch("result", result)
         flags = _rules.encode(rules)
 
-        def register(function: _Function) -> _Function:
+        def register(function: F) -> F:
             check_function("a handler", function, "jobs" if batch else "job")
             if (topic, group) in self._registry.subscriptions:
                 raise ValueError(f"the topic {topic} already has a handler or tasks in the group {group}")
@@ -408,13 +400,13 @@ class App(Sender, _TaskDecorators):
 
         return register
 
-    def on_startup(self, hook: _Hook) -> _Hook:
+    def on_startup[F: Callable[[], object]](self, hook: F) -> F:
         """Registers a ``def`` or ``async def`` function that each worker process runs before it gets any job."""
         check_function("an on_startup hook", hook)
         self._registry.startup.append(hook)
         return hook
 
-    def on_thread_start(self, hook: _Hook) -> _Hook:
+    def on_thread_start[F: Callable[[], object]](self, hook: F) -> F:
         """Registers a ``def`` function that each thread of a ``def`` handler runs once, after the startup hooks."""
         check_function("an on_thread_start hook", hook)
         if inspect.iscoroutinefunction(hook):
@@ -422,13 +414,13 @@ class App(Sender, _TaskDecorators):
         self._registry.thread_start.append(hook)
         return hook
 
-    def on_shutdown(self, hook: _Hook) -> _Hook:
+    def on_shutdown[F: Callable[[], object]](self, hook: F) -> F:
         """Registers a function that each worker process runs after its last job, during a graceful shutdown."""
         check_function("an on_shutdown hook", hook)
         self._registry.shutdown.append(hook)
         return hook
 
-    def around_job(self, hook: _Around) -> _Around:
+    def around_job[F: Callable[[Any], Iterator[object] | AsyncIterator[object]]](self, hook: F) -> F:
         """Registers a generator function that surrounds each call of a task or handler, as a context manager would.
 
         It takes the Job, or the jobs of a batch, and yields once. An exception is raised at the yield, and the outcome

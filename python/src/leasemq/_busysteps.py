@@ -8,11 +8,11 @@ import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack, closing, suppress
 from functools import partial
-from typing import Any, TypeAlias
+from typing import Any
 
 _CHECK_INTERVAL_SECONDS = 1
 
-ReportWait: TypeAlias = Callable[[float, Callable[[], object]], None]
+type ReportWait = Callable[[float, Callable[[], object]], None]
 """Takes the seconds that a failure has waited for steps. If they have stalled, some thread calls the function."""
 
 

@@ -54,7 +54,7 @@ def by_key(steps: Steps, name: str, children: Iterable[tuple[object, object]]) -
             raise steps.reject(f"a child of step {name!r} must come from task.message(...), not be a {_kind(message)}")
         try:
             text = _key_text(key)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             raise steps.reject(f"a key of step {name!r} is a {_kind(key)}; use a str, a number or a tuple") from None
         if text in keyed:
             raise steps.reject(f"two children of step {name!r} have the key {text!r}: give each its own")

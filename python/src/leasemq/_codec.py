@@ -5,17 +5,16 @@ from __future__ import annotations
 import base64
 import contextlib
 import json
-import sys
 import typing
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
-from functools import partial, wraps
+from functools import partial
 from itertools import repeat
 from types import NoneType, UnionType
-from typing import Any, Literal
+from typing import Any, Literal, NotRequired
 
 import pydantic
 from pydantic_core import PydanticSerializationError, SchemaSerializer, SchemaValidator, core_schema
-from typing_extensions import NotRequired, TypedDict
+from typing_extensions import TypedDict
 
 from ._compare import MASK, PLAIN, SEQUENCES, Items, describe, error_of, find_changes, find_generated, refuse_unwritable
 from ._iterators import IteratorReader, Models, with_item_writers
@@ -32,9 +31,6 @@ class Codec:
     def __init__(self, function: Callable[..., object], required: Iterable[str], optional: Iterable[str]) -> None:
         """Raises NameError if an annotation is not defined yet, and TypeError if its type has no JSON form."""
         hints = typing.get_type_hints(function, include_extras=True)
-        if sys.version_info < (3, 11) and hasattr(function, "__code__"):  # a default of None can reorder a union there
-            written = typing.get_type_hints(wraps(function)(lambda: None), include_extras=True)
-            hints |= {name: hint for name, hint in written.items() if hint == hints[name]}
         parameters = {name: hints.get(name, Any) for name in required}
         # The cache of typing ignores the order of a union, but pydantic does not. A new object bypasses that cache.
         parameters |= {name: NotRequired[typing.Annotated[hints.get(name, Any), object()]] for name in optional}

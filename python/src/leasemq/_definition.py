@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, TypeAlias
+from typing import TYPE_CHECKING, Any, Literal
 
 from ._errors import Reject
 from ._job import Job
@@ -25,7 +25,7 @@ _MAX_NAME_BYTES = 255
 _MAIN_MODULES = ("__main__", "__mp_main__")
 _MAX_UNIQUE_FOR_MS = 30 * 24 * 60 * 60 * 1000
 
-UniqueUntil: TypeAlias = Literal["window", "started", "ended"]
+type UniqueUntil = Literal["window", "started", "ended"]
 
 
 @dataclass(frozen=True)

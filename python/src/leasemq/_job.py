@@ -9,15 +9,13 @@ from concurrent.futures import Future
 from contextvars import ContextVar
 from dataclasses import KW_ONLY, dataclass, field
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, overload
+from typing import TYPE_CHECKING, Any, NoReturn, overload
 
 from ._errors import Cancelled
 from ._message import to_bytes
 from ._steps import Steps
 
 MAX_CHECKPOINT_BYTES = 1024
-
-_T = TypeVar("_T")
 
 
 class Link:
@@ -172,7 +170,7 @@ running_job: ContextVar[Job | None] = ContextVar("leasemq_job", default=None)
 @overload
 def current_job() -> Job: ...
 @overload
-def current_job(default: _T, /) -> Job | _T: ...
+def current_job[T](default: T, /) -> Job | T: ...
 def current_job(*default: object) -> object:
     """Returns the Job of the running task or handler, for its progress, checkpoints, output and fencing token.
 
@@ -199,7 +197,7 @@ class _Saving:
         if error:
             raise error
 
-    def __await__(self) -> Generator[Any, None, None]:
+    def __await__(self) -> Generator[Any]:
         try:
             yield from asyncio.wrap_future(self._reply)
         except Exception:

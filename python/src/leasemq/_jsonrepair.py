@@ -62,7 +62,7 @@ class JsonRepair:
             return data
         try:
             value = json.loads(data.decode(), parse_float=_Number)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return data  # pydantic reports it
         return json.dumps(self._repair(value, [self._schemas.root], "")).encode()
 

@@ -10,13 +10,13 @@ from dataclasses import KW_ONLY, dataclass, field, fields, is_dataclass
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
-from typing import Literal, TypeAlias, cast
+from typing import Literal, cast
 from uuid import UUID
 
-Duration: TypeAlias = float | timedelta | str
+type Duration = float | timedelta | str
 """Seconds, a timedelta, or a text with units, such as "10m" or "1h30m"."""
 
-Priority: TypeAlias = Literal["high", "normal", "low"]
+Priority = Literal["high", "normal", "low"]
 
 
 class _Unstated(str):
@@ -27,7 +27,7 @@ class _Unstated(str):
 UNSTATED_PRIORITY = cast(Priority, _Unstated("normal"))
 """The default priority of a task. It equals "normal", but a child with this very object gets its parent's priority."""
 
-JobState: TypeAlias = Literal[
+JobState = Literal[
     "delayed",
     "ready",
     "blocked",

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from datetime import datetime, timedelta
-from typing import TypeAlias
 
 from ._message import milliseconds
 
-Rule: TypeAlias = str | float | bool | timedelta | datetime | None
+type Rule = str | float | bool | timedelta | datetime | None
 
 DURATIONS = frozenset(
     {

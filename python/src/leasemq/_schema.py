@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Any, TypeAlias
+from typing import Any
 
-Schema: TypeAlias = Mapping[str, Any]
+type Schema = Mapping[str, Any]
 
 ANY: Schema = {"type": "any"}
 NOT_SCHEMAS = ("metadata", "default", "serialization", "expected", "members")  # these hold the application's values

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import inspect
-import sys
+from annotationlib import Format
 from collections.abc import Callable
 
 
@@ -18,7 +18,7 @@ def check_function(kind: str, function: Callable[..., object], *parameters: str)
 def check_signature(kind: str, function: Callable[..., object], *parameters: str) -> None:
     try:
         signature = signature_of(function, follow_wrapped=False)  # a decorator may supply arguments
-    except (TypeError, ValueError):  # many functions in C have none
+    except TypeError, ValueError:  # many functions in C have none
         return
     try:
         signature.bind(*parameters)
@@ -28,10 +28,4 @@ def check_signature(kind: str, function: Callable[..., object], *parameters: str
 
 def signature_of(function: Callable[..., object], follow_wrapped: bool = True) -> inspect.Signature:
     """Like inspect.signature, but an annotation need not exist at run time."""
-    if sys.version_info >= (3, 14):
-        import annotationlib
-
-        return inspect.signature(
-            function, follow_wrapped=follow_wrapped, annotation_format=annotationlib.Format.FORWARDREF
-        )
-    return inspect.signature(function, follow_wrapped=follow_wrapped)
+    return inspect.signature(function, follow_wrapped=follow_wrapped, annotation_format=Format.FORWARDREF)

@@ -20,17 +20,15 @@ from collections.abc import Callable, Generator, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import contextmanager
 from functools import partial
-from typing import Any, Protocol, TypeAlias, TypeVar
+from typing import Any, Protocol
 
 from ._busysteps import BusySteps
 from ._errors import Duplicate, Error, Reject
 from ._handled import PlainFailures
 
-_T = TypeVar("_T")
-
-Line: TypeAlias = dict[str, Any]
-OnReply: TypeAlias = Callable[[Line], None]
-Exchange: TypeAlias = Generator["Callable[[OnReply], None] | None", Any, _T]
+type Line = dict[str, Any]
+type OnReply = Callable[[Line], None]
+type Exchange[T] = Generator[Callable[[OnReply], None] | None, Any, T]
 """The work of a step, which its blocking and asynchronous forms share.
 
 To get a reply, it yields a function that writes the request. It yields None to let the other tasks of an event loop
@@ -437,7 +435,7 @@ async def _aask(write: Callable[[OnReply], None]) -> Line:
     return await asyncio.wrap_future(reply)
 
 
-def complete(exchange: Exchange[_T]) -> _T:
+def complete[T](exchange: Exchange[T]) -> T:
     try:
         write = next(exchange)
         while True:
@@ -448,11 +446,11 @@ def complete(exchange: Exchange[_T]) -> _T:
             else:
                 write = exchange.send(reply)
     except StopIteration as returned:
-        value: _T = returned.value
+        value: T = returned.value
         return value
 
 
-async def acomplete(exchange: Exchange[_T]) -> _T:
+async def acomplete[T](exchange: Exchange[T]) -> T:
     try:
         write = next(exchange)
         while True:
@@ -463,7 +461,7 @@ async def acomplete(exchange: Exchange[_T]) -> _T:
             else:
                 write = exchange.send(reply)
     except StopIteration as returned:
-        value: _T = returned.value
+        value: T = returned.value
         return value
 
 

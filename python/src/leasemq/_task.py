@@ -10,7 +10,7 @@ import uuid
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
 from contextlib import contextmanager
 from datetime import datetime
-from typing import Any, Generic, ParamSpec, Protocol, TypeVar, overload
+from typing import Any, Protocol, overload
 
 from ._definition import Definition
 from ._errors import JobNotFound, NoResult, OutputLost, Refused
@@ -21,16 +21,11 @@ from ._sender import search, steplist, tracking, wire
 from ._sender.jobwire import JobRef
 from ._sender.sender import Sender
 
-_P = ParamSpec("_P")
-_R = TypeVar("_R")
-_R_co = TypeVar("_R_co", covariant=True)
-_T = TypeVar("_T")
-
 _MESSAGE_FIELDS = tuple(field.name for field in dataclasses.fields(Message))
 
 
 @dataclasses.dataclass(frozen=True, eq=False)
-class TaskMessage(Message, Generic[_R_co]):
+class TaskMessage[R](Message):
     """The message of one call of a task, which TaskSender.message returns. It also knows the task's topic.
 
     It equals a Message with the same fields. ``dataclasses.replace`` keeps the task, but ``pickle`` and ``copy`` return
@@ -75,7 +70,7 @@ def _fields_of(message: Message) -> dict[str, Any]:
     return {name: getattr(message, name) for name in _MESSAGE_FIELDS}
 
 
-class TaskJob(Generic[_R]):
+class TaskJob[R]:
     """One call of a task. Its methods are those of Sender, and raise the same errors."""
 
     def __init__(self, sender: Sender, task: Definition, id: str, duplicate: bool = False, shard: str = "") -> None:
@@ -101,7 +96,7 @@ class TaskJob(Generic[_R]):
     def __repr__(self) -> str:
         return f"<job {self.id or '(by its unique key)'} of {self._task}>"
 
-    def wait(self, timeout: Duration | None = None) -> _R:
+    def wait(self, timeout: Duration | None = None) -> R:
         """Waits until the job is done, through all its retries, and returns what the task has returned.
 
         Raises WaitTimeout after ``timeout``, NotDone if the job is dead or cancelled, NoResult if the result was
@@ -110,7 +105,7 @@ class TaskJob(Generic[_R]):
         self._identify(search.WAIT_SECONDS, end_by := tracking.deadline(timeout))
         return self._decode(self._ask(functools.partial(tracking.wait, end_by=end_by)))
 
-    async def await_result(self, timeout: Duration | None = None) -> _R:
+    async def await_result(self, timeout: Duration | None = None) -> R:
         """Like wait, without blocking the event loop."""
         await self._aidentify(search.WAIT_SECONDS, end_by := tracking.deadline(timeout))
         return self._decode(await self._aask(functools.partial(tracking.wait, end_by=end_by)))
@@ -238,7 +233,7 @@ class TaskJob(Generic[_R]):
             raise OutputLost(f"the output of the job {self.id} is withheld: {tracking.UNCHECKED}")
         return status.group
 
-    def _ask(self, steps: Callable[..., tracking.Steps[_T]]) -> _T:
+    def _ask[T](self, steps: Callable[..., tracking.Steps[T]]) -> T:
         group = ""
         while True:
             try:
@@ -246,7 +241,7 @@ class TaskJob(Generic[_R]):
             except Refused as error:
                 group = self._group_after(error, group)
 
-    async def _aask(self, steps: Callable[..., tracking.Steps[_T]]) -> _T:
+    async def _aask[T](self, steps: Callable[..., tracking.Steps[T]]) -> T:
         group = ""
         while True:
             try:
@@ -254,7 +249,7 @@ class TaskJob(Generic[_R]):
             except Refused as error:
                 group = self._group_after(error, group)
 
-    def _start(self, steps: Callable[..., tracking.Steps[_T]], group: str) -> tracking.Steps[_T]:
+    def _start[T](self, steps: Callable[..., tracking.Steps[T]], group: str) -> tracking.Steps[T]:
         topic = self._task.topic
         job = tracking.job_ref(self.id, topic, "", group)
         in_group = functools.partial(
@@ -275,12 +270,12 @@ class TaskJob(Generic[_R]):
             raise Refused(error.status, why) from None
         raise error
 
-    def _decode(self, result: Result) -> _R:
+    def _decode(self, result: Result) -> R:
         what = f"the job {self.id} of {self._task} is done"
         if result.data is None and self._task.stores_none():
             raise NoResult(f"{what}, but has no result: its worker has stored none, or the result has expired")
         try:
-            value: _R = self._task.codec.decode_result(b"null" if result.data is None else result.data)
+            value: R = self._task.codec.decode_result(b"null" if result.data is None else result.data)
         except ValueError as error:
             if result.data is None:
                 raise NoResult(f"{what}, but has no result: it returned None, or the result has expired") from None
@@ -288,7 +283,7 @@ class TaskJob(Generic[_R]):
         return value
 
 
-class TaskSender(Generic[_P, _R]):
+class TaskSender[**P, R]:
     """Sends the jobs of one task. App.remote_task and ``options`` return one, and every Task is one."""
 
     def __init__(self, get_sender: Callable[[], Sender], task: Definition, template: Message | None = None) -> None:
@@ -312,7 +307,7 @@ class TaskSender(Generic[_P, _R]):
         """The topic of the task's messages. The workers' group has the same name."""
         return self._task.topic
 
-    def send(self, /, *args: _P.args, **kwargs: _P.kwargs) -> TaskJob[_R]:
+    def send(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskJob[R]:
         """Stores a job that calls the task with these arguments.
 
         Raises TypeError or ValueError, and sends nothing, if the arguments do not fit the function. The other errors
@@ -321,7 +316,7 @@ class TaskSender(Generic[_P, _R]):
         sent = self._sender._send_one(self.topic, self.message(*args, **kwargs))
         return TaskJob(self._sender, self._task, sent.id, sent.duplicate, sent.shard)
 
-    async def asend(self, /, *args: _P.args, **kwargs: _P.kwargs) -> TaskJob[_R]:
+    async def asend(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskJob[R]:
         """Like send, without blocking the event loop."""
         sent = await self._sender._asend_one(self.topic, self.message(*args, **kwargs))
         return TaskJob(self._sender, self._task, sent.id, sent.duplicate, sent.shard)
@@ -337,7 +332,7 @@ class TaskSender(Generic[_P, _R]):
         order_key: str | None = None,
         key: str | None = None,
         properties: Mapping[str, str] | None = None,
-    ) -> TaskSender[_P, _R]:
+    ) -> TaskSender[P, R]:
         """Returns a sender whose jobs have these options, which Message describes. None leaves an option as it is.
 
         A unique key belongs to the task: the message's key is the task's name, a colon and ``unique_key``.
@@ -355,7 +350,7 @@ class TaskSender(Generic[_P, _R]):
         changes = {name: value for name, value in given.items() if value is not None}
         return TaskSender(self._get_sender, self._task, dataclasses.replace(self._template, **changes))
 
-    def message(self, /, *args: _P.args, **kwargs: _P.kwargs) -> TaskMessage[_R]:
+    def message(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskMessage[R]:
         """Returns the message that send would send, for ``app.send_batch(task.topic, messages)`` or an outbox."""
         # A topic gets priorities if the message that creates it states one. Message.priority overrides the property.
         properties = {"leasemq-priority": "normal", **(self._template.properties or {})}
@@ -363,7 +358,7 @@ class TaskSender(Generic[_P, _R]):
         fields.update(body=self._task.encode_call(args, kwargs), properties=properties)
         return TaskMessage(**fields, _task=self._task, _get_sender=self._get_sender)
 
-    def job(self, id: str | None = None, *, unique_key: str | None = None, shard: str = "") -> TaskJob[_R]:
+    def job(self, id: str | None = None, *, unique_key: str | None = None, shard: str = "") -> TaskJob[R]:
         """Returns the job with an id, or the job that is sent with ``options(unique_key=...)``. It asks no broker.
 
         Ids can be guessed, so name a job in a URL by a random unique key, such as ``secrets.token_urlsafe()``.
@@ -380,7 +375,7 @@ class TaskSender(Generic[_P, _R]):
         """
         if (id is None) == (unique_key is None):
             raise TypeError("name the job either by its id or by unique_key")
-        job: TaskJob[_R] = TaskJob(self._sender, self._task, "" if id is None else id, shard=shard)
+        job: TaskJob[R] = TaskJob(self._sender, self._task, "" if id is None else id, shard=shard)
         job._is_confirmed = False
         if unique_key == "":
             raise ValueError("unique_key must not be empty")
@@ -398,7 +393,7 @@ class TaskSender(Generic[_P, _R]):
         return unique_key and f"{self.name}:{unique_key}"
 
 
-class _LocalTask(TaskSender[_P, _R]):
+class _LocalTask[**P, R](TaskSender[P, R]):
     __qualname__: str
 
     def __init__(self, get_sender: Callable[[], Sender], task: Definition) -> None:
@@ -420,33 +415,33 @@ class _LocalTask(TaskSender[_P, _R]):
             running_job.reset(token)
 
 
-class Task(_LocalTask[_P, _R]):
+class Task[**P, R](_LocalTask[P, R]):
     """A ``def`` function that App.task has registered. Calling it runs it at once, without a broker or hooks."""
 
-    def __call__(self, /, *args: _P.args, **kwargs: _P.kwargs) -> _R:
+    def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R:
         with self._direct_call():
-            result: _R = self._function(*args, **kwargs)
+            result: R = self._function(*args, **kwargs)
         return result
 
 
-class AsyncTask(_LocalTask[_P, _R]):
+class AsyncTask[**P, R](_LocalTask[P, R]):
     """Like Task, for an ``async def`` function."""
 
-    async def __call__(self, /, *args: _P.args, **kwargs: _P.kwargs) -> _R:
+    async def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R:
         with self._direct_call():
-            result: _R = await self._function(*args, **kwargs)
+            result: R = await self._function(*args, **kwargs)
         return result
 
 
 class TaskDecorator(Protocol):
     @overload
-    def __call__(self, function: Callable[_P, Coroutine[Any, Any, _R]], /) -> AsyncTask[_P, _R]: ...  # type: ignore[overload-overlap]
+    def __call__[**P, R](self, function: Callable[P, Coroutine[Any, Any, R]], /) -> AsyncTask[P, R]: ...  # type: ignore[overload-overlap]
     @overload
-    def __call__(self, function: Callable[_P, _R], /) -> Task[_P, _R]: ...
+    def __call__[**P, R](self, function: Callable[P, R], /) -> Task[P, R]: ...
 
 
 class RemoteTaskDecorator(Protocol):
     @overload
-    def __call__(self, function: Callable[_P, Coroutine[Any, Any, _R]], /) -> TaskSender[_P, _R]: ...
+    def __call__[**P, R](self, function: Callable[P, Coroutine[Any, Any, R]], /) -> TaskSender[P, R]: ...
     @overload
-    def __call__(self, function: Callable[_P, _R], /) -> TaskSender[_P, _R]: ...
+    def __call__[**P, R](self, function: Callable[P, R], /) -> TaskSender[P, R]: ...

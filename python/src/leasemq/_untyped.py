@@ -86,5 +86,5 @@ def _join(shape: Any, value: Any) -> Any:
     if shape[0] == "datetime":
         return datetime.fromisoformat(value).astimezone(ZoneInfo(shape[1]))
     if shape[0] == "dict":
-        return dict(zip(value, map(_join, shape[1:], value.values()), strict=True))
-    return _COLLECTIONS[shape[0]](map(_join, shape[1:], value))
+        return dict(zip(value, map(_join, shape[1:], value.values(), strict=True), strict=True))
+    return _COLLECTIONS[shape[0]](map(_join, shape[1:], value, strict=True))

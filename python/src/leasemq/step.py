@@ -16,7 +16,7 @@ import time
 import uuid
 from collections.abc import Awaitable, Callable, Mapping
 from datetime import datetime
-from typing import Any, Literal, ParamSpec, TypeAlias, TypeVar, overload
+from typing import Any, Literal, overload
 
 from . import _children, _stepvalues
 from ._children import Failed, Timeout
@@ -50,15 +50,12 @@ __all__ = [
     "wait",
 ]
 
-_P = ParamSpec("_P")
-_K = TypeVar("_K")
-_R = TypeVar("_R")
-_Time: TypeAlias = Duration | datetime
+type _Time = Duration | datetime
 
 _MAX_SECONDS = 100 * 365 * 24 * 60 * 60
 
 
-def run(name: str, function: Callable[_P, _R], /, *args: _P.args, **kwargs: _P.kwargs) -> _R:
+def run[**P, R](name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
     """Calls the function and saves its value, unless the job has done so before. It never suspends the job.
 
     The value is JSON of up to 256 KiB, and is decoded by the function's return annotation, also the first time. Without
@@ -68,14 +65,14 @@ def run(name: str, function: Callable[_P, _R], /, *args: _P.args, **kwargs: _P.k
     raises a Failed that also has the original class; see options for retries. The function can run twice if its worker
     dies before the save, so pass key() to providers. Outside a job, run only calls the function.
     """
-    result: _R = Run(name, function, "arun").call(args, kwargs)
+    result: R = Run(name, function, "arun").call(args, kwargs)
     return result
 
 
 @overload
-async def arun(name: str, function: Callable[_P, Awaitable[_R]], /, *args: _P.args, **kwargs: _P.kwargs) -> _R: ...
+async def arun[**P, R](name: str, function: Callable[P, Awaitable[R]], /, *args: P.args, **kwargs: P.kwargs) -> R: ...
 @overload
-async def arun(name: str, function: Callable[_P, _R], /, *args: _P.args, **kwargs: _P.kwargs) -> _R: ...
+async def arun[**P, R](name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R: ...
 async def arun(name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     """Like run, in an ``async def``. A ``def`` function runs in a thread. Several may be awaited at the same time."""
     return await in_branch(name, lambda: Run(name, function, "").acall(args, kwargs))
@@ -103,17 +100,17 @@ class Options:
     def __init__(self, tries: Tries) -> None:
         self._tries = tries
 
-    def run(self, name: str, function: Callable[_P, _R], /, *args: _P.args, **kwargs: _P.kwargs) -> _R:
+    def run[**P, R](self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
         """Like step.run. Raises Failed after the last try, or Timeout if that try has timed out."""
-        result: _R = Run(name, function, "arun", self._tries).call(args, kwargs)
+        result: R = Run(name, function, "arun", self._tries).call(args, kwargs)
         return result
 
     @overload
-    async def arun(
-        self, name: str, function: Callable[_P, Awaitable[_R]], /, *args: _P.args, **kwargs: _P.kwargs
-    ) -> _R: ...
+    async def arun[**P, R](
+        self, name: str, function: Callable[P, Awaitable[R]], /, *args: P.args, **kwargs: P.kwargs
+    ) -> R: ...
     @overload
-    async def arun(self, name: str, function: Callable[_P, _R], /, *args: _P.args, **kwargs: _P.kwargs) -> _R: ...
+    async def arun[**P, R](self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R: ...
     async def arun(self, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         """Like run, in an ``async def``."""
         return await in_branch(name, lambda: Run(name, function, "", self._tries).acall(args, kwargs))
@@ -130,13 +127,13 @@ async def asleep(name: str, duration: Duration | datetime, /) -> None:
 
 
 @overload
-def wait(
-    name: str, type: builtins.type[_R], /, *, timeout: None = None, signal: str | None = None, keep_open: bool = False
-) -> _R: ...
+def wait[R](
+    name: str, type: builtins.type[R], /, *, timeout: None = None, signal: str | None = None, keep_open: bool = False
+) -> R: ...
 @overload
-def wait(
-    name: str, type: builtins.type[_R], /, *, timeout: _Time | None, signal: str | None = None, keep_open: bool = False
-) -> _R | None: ...
+def wait[R](
+    name: str, type: builtins.type[R], /, *, timeout: _Time | None, signal: str | None = None, keep_open: bool = False
+) -> R | None: ...
 @overload
 def wait(
     name: str, type: object, /, *, timeout: _Time | None = None, signal: str | None = None, keep_open: bool = False
@@ -154,13 +151,13 @@ def wait(
 
 
 @overload
-async def await_signal(
-    name: str, type: builtins.type[_R], /, *, timeout: None = None, signal: str | None = None, keep_open: bool = False
-) -> _R: ...
+async def await_signal[R](
+    name: str, type: builtins.type[R], /, *, timeout: None = None, signal: str | None = None, keep_open: bool = False
+) -> R: ...
 @overload
-async def await_signal(
-    name: str, type: builtins.type[_R], /, *, timeout: _Time | None, signal: str | None = None, keep_open: bool = False
-) -> _R | None: ...
+async def await_signal[R](
+    name: str, type: builtins.type[R], /, *, timeout: _Time | None, signal: str | None = None, keep_open: bool = False
+) -> R | None: ...
 @overload
 async def await_signal(
     name: str, type: object, /, *, timeout: _Time | None = None, signal: str | None = None, keep_open: bool = False
@@ -182,7 +179,7 @@ async def asend(name: str, child: TaskMessage[Any], /) -> str:
     return await in_branch(name, lambda: acomplete(_send(name, child, "")))
 
 
-def call(name: str, child: TaskMessage[_R], /, *, timeout: _Time | None = None) -> _R:
+def call[R](name: str, child: TaskMessage[R], /, *, timeout: _Time | None = None) -> R:
     """Sends ``task.message(...)`` exactly once, suspends the job until that child has ended, and returns its result.
 
     Raises Failed if the child is dead, cancelled or without its result, and Timeout after ``timeout``. If the job then
@@ -191,24 +188,24 @@ def call(name: str, child: TaskMessage[_R], /, *, timeout: _Time | None = None) 
     return complete(_call(name, child, timeout, "acall"))
 
 
-async def acall(name: str, child: TaskMessage[_R], /, *, timeout: _Time | None = None) -> _R:
+async def acall[R](name: str, child: TaskMessage[R], /, *, timeout: _Time | None = None) -> R:
     """Like call, in an ``async def``."""
     return await in_branch(name, lambda: acomplete(_call(name, child, timeout, "")))
 
 
 @overload
-def gather(
+def gather[K, R](
     name: str,
-    children: Mapping[_K, TaskMessage[_R]],
+    children: Mapping[K, TaskMessage[R]],
     /,
     *,
     timeout: _Time | None = None,
     return_failures: Literal[False] = False,
-) -> dict[_K, _R]: ...
+) -> dict[K, R]: ...
 @overload
-def gather(
-    name: str, children: Mapping[_K, TaskMessage[_R]], /, *, timeout: _Time | None = None, return_failures: bool
-) -> dict[_K, _R | Failed]: ...
+def gather[K, R](
+    name: str, children: Mapping[K, TaskMessage[R]], /, *, timeout: _Time | None = None, return_failures: bool
+) -> dict[K, R | Failed]: ...
 def gather(name: str, children: Any, /, *, timeout: _Time | None = None, return_failures: bool = False) -> Any:
     """Like call, for up to 10,000 children, which their keys identify. Returns their results by the same keys.
 
@@ -218,18 +215,18 @@ def gather(name: str, children: Any, /, *, timeout: _Time | None = None, return_
 
 
 @overload
-async def agather(
+async def agather[K, R](
     name: str,
-    children: Mapping[_K, TaskMessage[_R]],
+    children: Mapping[K, TaskMessage[R]],
     /,
     *,
     timeout: _Time | None = None,
     return_failures: Literal[False] = False,
-) -> dict[_K, _R]: ...
+) -> dict[K, R]: ...
 @overload
-async def agather(
-    name: str, children: Mapping[_K, TaskMessage[_R]], /, *, timeout: _Time | None = None, return_failures: bool
-) -> dict[_K, _R | Failed]: ...
+async def agather[K, R](
+    name: str, children: Mapping[K, TaskMessage[R]], /, *, timeout: _Time | None = None, return_failures: bool
+) -> dict[K, R | Failed]: ...
 async def agather(name: str, children: Any, /, *, timeout: _Time | None = None, return_failures: bool = False) -> Any:
     """Like gather, in an ``async def``."""
     return await in_branch(name, lambda: acomplete(_gather(name, children, timeout, return_failures, "")))
@@ -296,8 +293,8 @@ def _send(name: str, child: TaskMessage[Any], async_form: str) -> Exchange[str]:
     return stored["id"]
 
 
-def _call(name: str, child: TaskMessage[_R], timeout: _Time | None, async_form: str) -> Exchange[_R]:
-    result: _R = (yield from _gather(name, {"": child}, timeout, True, async_form))[""]
+def _call[R](name: str, child: TaskMessage[R], timeout: _Time | None, async_form: str) -> Exchange[R]:
+    result: R = (yield from _gather(name, {"": child}, timeout, True, async_form))[""]
     if isinstance(result, Failed):
         raise result
     return result

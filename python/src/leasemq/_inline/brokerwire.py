@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import struct
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
 from .._message import Message
@@ -43,7 +43,7 @@ def parse_message(encoded: wire.Encoded) -> Message:
         unique_key=unique_key,
         tag=tag,
         properties=properties,
-        delay=datetime.fromtimestamp(seconds, timezone.utc) if flags & wire._CALENDAR else seconds,
+        delay=datetime.fromtimestamp(seconds, UTC) if flags & wire._CALENDAR else seconds,
         start_within=int(properties.get("leasemq-start-within-ms", 0)) / 1000,
         priority=priority,
         replace=bool(flags & wire._REPLACE),

@@ -9,7 +9,7 @@ import warnings
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any
 
 from .._app import Subscription
@@ -36,7 +36,7 @@ class InlineJob:
         self.id, self.topic, self.message, self.subscription = id, topic, message, subscription
         self.group = subscription.group if subscription else ""
         delay = message.delay
-        self.is_deferred = delay > datetime.now(timezone.utc) if isinstance(delay, datetime) else bool(delay)
+        self.is_deferred = delay > datetime.now(UTC) if isinstance(delay, datetime) else bool(delay)
         """The job is delayed or postponed, and does not run until the test asks for it."""
         self.state: JobState = "delayed" if self.is_deferred else "ready"
         self.attempt: Attempt | None = None

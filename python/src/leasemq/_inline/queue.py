@@ -15,7 +15,7 @@ from collections.abc import Coroutine, Iterable
 from contextlib import ExitStack
 from contextvars import ContextVar
 from dataclasses import replace
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 from .._app import App, Registry
 from .._errors import Error, Refused, WaitTimeout
@@ -33,8 +33,6 @@ from . import brokerwire
 from .brokerwire import WaitRequest
 from .job import InlineJob
 from .runner import Runner
-
-_T = TypeVar("_T")
 
 _MAX_ATTEMPTS = 1000
 _UNKNOWN_JOB = WaitAnswer(JobRef(), None, False, 0, "", "", 0, 0, b"", False, 0, b"")
@@ -335,11 +333,11 @@ class _Store:
         return has_run
 
 
-def _complete(coroutine: Coroutine[Any, Any, _T]) -> _T:
+def _complete[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine that never suspends."""
     try:
         coroutine.send(None)
     except StopIteration as returned:
-        value: _T = returned.value
+        value: T = returned.value
         return value
     raise AssertionError("the coroutine has suspended")

@@ -9,7 +9,6 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from functools import partial
-from typing import TypeVar
 
 from .._app import AroundHook, Registry, Subscription
 from .._errors import Error, Postpone
@@ -20,9 +19,6 @@ from .._worker.call import Attempt, Call, Ending
 from .._worker.errorgroups import CHOSEN_OUTCOMES
 from .._worker.eventloop import create_task, run_in_this_context, stop_tasks
 from .._worker.process import copy_context
-
-_T = TypeVar("_T")
-
 
 _NOT_FROM_BLOCKING_CODE = (
     "cannot be run from blocking code in an event loop; use async with inline(...), adrain, asend and await_result"
@@ -138,7 +134,7 @@ class Runner:
                 else:
                     await result
 
-    def _in_loop(self, run: Callable[[asyncio.AbstractEventLoop], _T]) -> _T:
+    def _in_loop[T](self, run: Callable[[asyncio.AbstractEventLoop], T]) -> T:
         """Calls a function that runs an event loop.
 
         All jobs of a thread get the same loop, because clients that a hook has opened are bound to it. That loop is
@@ -160,18 +156,18 @@ def _needs_test_thread(blocking: bool) -> bool:
     return not blocking and djangohooks.is_set_up()
 
 
-async def _on_test_thread(function: Callable[[], _T]) -> _T:
+async def _on_test_thread[T](function: Callable[[], T]) -> T:
     """Runs a ``def`` function where the queries of an async Django test run."""
     from asgiref.sync import sync_to_async
 
     return await sync_to_async(function)()
 
 
-def _beside_test_thread(function: Callable[[], _T]) -> _T:
+def _beside_test_thread[T](function: Callable[[], T]) -> T:
     """Runs a function on another thread, while this one runs the calls of sync_to_async that the function leads to."""
     from asgiref.sync import async_to_sync, sync_to_async
 
-    async def run() -> _T:
+    async def run() -> T:
         try:
             return await sync_to_async(function, thread_sensitive=False)()
         finally:

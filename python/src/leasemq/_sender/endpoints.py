@@ -13,11 +13,10 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from .. import _interrupts
 
-_T = TypeVar("_T")
 _SLOW_LOOKUP_SECONDS = 0.25  # how long a lookup may hold up the other addresses of a list
 _NO_SUCH_NAME = (socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME))
 # client/link_redial.go says why a dial that hangs is repeated.
@@ -142,8 +141,8 @@ def _look_up(host: str, port: int) -> list[Endpoint]:
     return list(dict.fromkeys(endpoints))
 
 
-def _in_thread(function: Callable[[], _T]) -> concurrent.futures.Future[_T]:
-    result: concurrent.futures.Future[_T] = concurrent.futures.Future()
+def _in_thread[T](function: Callable[[], T]) -> concurrent.futures.Future[T]:
+    result: concurrent.futures.Future[T] = concurrent.futures.Future()
 
     def run() -> None:
         try:

@@ -6,7 +6,7 @@ import hmac
 import struct
 import time
 from collections.abc import Generator
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
 from .._errors import Error, Refused
@@ -64,7 +64,7 @@ class _Place(NamedTuple):
     holder: str
 
 
-def read_history(id: bytes, patience: float) -> Generator[Request | History, bytes, None]:
+def read_history(id: bytes, patience: float) -> Generator[Request | History, bytes]:
     """Reads all that Django's get_result needs. The group is the one with the topic's name, as for tasks.
 
     Raises JobNotFound, also for a job that has ended and whose message retention has deleted.
@@ -128,7 +128,7 @@ def has_tag(
     return stored_tag == tag and (token is None or is_same_token(token, stored_token))
 
 
-def read_token(job: JobRef, patience: float) -> Generator[Request | str, bytes, None]:
+def read_token(job: JobRef, patience: float) -> Generator[Request | str, bytes]:
     """Yields the token of the job's message, or "". Raises JobNotFound if the message cannot be read."""
     _, record = yield from _read_record(job, time.monotonic() + patience)
     if not record:
@@ -191,7 +191,7 @@ def _read_attempts(place: _Place, group: str, answer_by: float) -> Generator[Req
 def _parse_place(body: bytes) -> _Place:
     reader = _Reader(body)
     state, id, queue, offset, born_ms, handle = _FOUND.unpack(reader.take(_FOUND.size))
-    topic, has_group, leased_at, holder = reader.text(), False, datetime.now(timezone.utc), ""
+    topic, has_group, leased_at, holder = reader.text(), False, datetime.now(UTC), ""
     for _ in range(reader.u32()):
         job_state, since_ms = _GROUP_ROW.unpack(reader.take(_GROUP_ROW.size))
         group, consumer, _, _ = reader.text(), reader.text(), reader.take(8), reader.text()
@@ -244,4 +244,4 @@ def _parse_attempts(body: bytes) -> list[PastAttempt]:
 
 
 def _time_of(unix_ms: int) -> datetime:
-    return datetime.fromtimestamp(unix_ms / 1000, timezone.utc)
+    return datetime.fromtimestamp(unix_ms / 1000, UTC)

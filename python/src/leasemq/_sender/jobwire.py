@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import struct
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import NamedTuple
 
 from .._errors import JobNotFound
@@ -128,7 +128,7 @@ def parse_wait(body: bytes) -> WaitAnswer:
     answer = answer._replace(
         output_cut=cut,
         holdup=_HOLDUPS.get(holdup, ""),
-        ended_at=datetime.fromtimestamp(ended_ms / 1000, timezone.utc) if ended_ms else None,
+        ended_at=datetime.fromtimestamp(ended_ms / 1000, UTC) if ended_ms else None,
         ran_seconds=ran_ms / 1000 if ran_ms else None,
         consumer=reader.text(),
     )

@@ -14,23 +14,20 @@ import socket
 import threading
 import time
 from collections.abc import Callable
-from typing import Generic, TypeVar
 
 from .._green import has_green_threads
 from . import wire
 from .connection import IDLE_SECONDS, READ_BYTES, WOULD_BLOCK
-
-_T = TypeVar("_T")
 
 MAX_REQUEST_BYTES = 8 << 10  # an idle socket takes this much in one write
 _ANSWER_SECONDS = 0.05
 _RETURN_SECONDS = 0.25
 
 
-class Loan(Generic[_T]):
+class Loan[T]:
     """One request on a borrowed socket."""
 
-    def __init__(self, connected: socket.socket, request: _T) -> None:
+    def __init__(self, connected: socket.socket, request: T) -> None:
         self.socket, self.request = connected, request
         self.expires_at = time.monotonic() + _RETURN_SECONDS
         self.returned = False
@@ -61,7 +58,7 @@ class Loan(Generic[_T]):
         return wire.only_answer(data, wire.SEND, request_id)
 
 
-class Lender(Generic[_T]):
+class Lender[T]:
     """``lock`` guards it. The thread's owner calls wake whenever ``is_needed`` becomes true."""
 
     def __init__(self, lock: threading.RLock, is_needed: Callable[[], object]) -> None:
@@ -70,9 +67,9 @@ class Lender(Generic[_T]):
         self._changed = threading.Condition(lock)
         self._socket: socket.socket | None = None  # set while the thread is parked
         self._used_at = 0.0
-        self.loan: Loan[_T] | None = None
+        self.loan: Loan[T] | None = None
 
-    def park(self, connected: socket.socket | None) -> Loan[_T] | None:
+    def park(self, connected: socket.socket | None) -> Loan[T] | None:
         """Lends a non-blocking socket until the thread is needed, or has been idle for IDLE_SECONDS.
 
         Returns the loan whose request the thread has to finish, if any. Unless that loan is marked as returned, its
@@ -92,14 +89,14 @@ class Lender(Generic[_T]):
         """Makes a parked thread check whether it is needed. The caller holds the lock."""
         self._changed.notify_all()  # an interrupted call may have left a stale waiter, which would use up notify
 
-    def borrow(self, request: _T) -> Loan[_T] | None:
+    def borrow(self, request: T) -> Loan[T] | None:
         """Returns None unless the connection is free and no other request is waiting. The caller holds the lock."""
         if not self._socket or self.loan or self._is_needed():
             return None
         self.loan = loan = Loan(self._socket, request)
         return loan
 
-    def give_back(self, loan: Loan[_T], answered: bool) -> bool:
+    def give_back(self, loan: Loan[T], answered: bool) -> bool:
         """Ends a loan, and reports whether that was in time. Otherwise the thread is repeating the request."""
         with self._lock:
             if self.loan is not loan:

@@ -7,15 +7,12 @@ import re
 import time
 from collections import deque
 from collections.abc import Callable, Generator, Sequence
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from .._errors import Error, JobNotFound, Refused
 from . import wire
 from .jobwire import NO_RELAY, JobRef, not_found
 from .requestqueue import Request
-
-_Step = TypeVar("_Step")
-_T = TypeVar("_T")
 
 WAIT_SECONDS = 30.0
 """How long a wait looks for its job. After a rollback, the job never comes."""
@@ -48,12 +45,12 @@ def is_token(key: str) -> bool:
     return bool(_TOKEN.fullmatch(key))
 
 
-def until_found(
+def until_found[S, T](
     jobs: Sequence[JobRef],
-    steps: Callable[[JobRef], Generator[_Step, bytes, _T]],
+    steps: Callable[[JobRef], Generator[S, bytes, T]],
     seconds: float,
     end_by: float = math.inf,
-) -> Generator[_Step | Request | Pause, bytes, _T]:
+) -> Generator[S | Request | Pause, bytes, T]:
     """Runs steps for each of jobs in turn, until one exists.
 
     Raises JobNotFound after ``seconds``, at ``end_by``, or as soon as no outbox can have the job.
@@ -86,9 +83,9 @@ def _rules_out_outbox(answer_by: float) -> Generator[Request, bytes, bool]:
         return False
 
 
-def if_from_outbox(
-    job: JobRef, steps: Callable[[JobRef], Generator[_Step, bytes, _T]], seconds: float, end_by: float = math.inf
-) -> Generator[_Step | Request | Pause, bytes, _T]:
+def if_from_outbox[S, T](
+    job: JobRef, steps: Callable[[JobRef], Generator[S, bytes, T]], seconds: float, end_by: float = math.inf
+) -> Generator[S | Request | Pause, bytes, T]:
     """Is until_found for a job whose key looks like a token or is in added_keys. Otherwise it runs steps once."""
     key = job.unique_key.decode(errors="surrogateescape")
     return until_found([job], steps, seconds if key and (is_token(key) or key in added_keys.copy()) else 0, end_by)

@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from datetime import datetime
 from functools import partial
-from typing import Any, Protocol, TypeAlias, TypeVar
+from typing import Any, Protocol, Self
 
 from .. import _interrupts, _settings
 from .._errors import BatchError, Error
@@ -27,12 +27,7 @@ from .requestqueue import Request, RequestQueue
 from .sendqueue import Results, SendQueue
 from .shards import Part, Router, parse_shards
 
-_Path: TypeAlias = str | os.PathLike[str]
-_Self = TypeVar("_Self", bound="Sender")
-_T = TypeVar("_T")
-_Carrier = TypeVar("_Carrier", bound="SendQueue | RequestQueue | StandIn")
-_Queue = TypeVar("_Queue", bound="SendQueue | RequestQueue")
-_SendHook = TypeVar("_SendHook", bound=Callable[[Sending], Iterator[object]])
+type _Path = str | os.PathLike[str]
 
 _MAX_TIMEOUT_SECONDS = 600  # the broker recognizes a repeated message for 15 minutes
 
@@ -188,7 +183,7 @@ class Sender:
             sending.sent = _all(await self._asend(topic, sending.messages))
         return sending.sent
 
-    def around_send(self, hook: _SendHook) -> _SendHook:
+    def around_send[F: Callable[[Sending], Iterator[object]]](self, hook: F) -> F:
         """Registers a generator function that surrounds each send, also of a task, as a context manager would.
 
         It takes a Sending, whose messages it may replace, and yields once. An error of the send is raised at the yield.
@@ -349,7 +344,7 @@ class Sender:
         for shard in self.__shards.values():
             shard.close()
 
-    def __enter__(self: _Self) -> _Self:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -456,14 +451,14 @@ class Sender:
         shard = self.__shards[part.shard]
         return shard._using(shard._own_send_queue())
 
-    def _on_shard(self, steps: Callable[[JobRef], tracking.Steps[_T]], job: JobRef) -> tracking.Steps[_T]:
+    def _on_shard[T](self, steps: Callable[[JobRef], tracking.Steps[T]], job: JobRef) -> tracking.Steps[T]:
         """Runs steps on the shard that has the job. The caller's later requests go to that shard too."""
         if not self._routes_to_shards():
             return steps(job)
         return self.__router.search(job, steps)
 
     @contextmanager
-    def _using(self, shared: _Carrier) -> Iterator[_Carrier]:
+    def _using[C: SendQueue | RequestQueue | StandIn](self, shared: C) -> Iterator[C]:
         """Surrounds each call. A caller that the shared connection's thread cannot serve gets a connection of its own.
 
         That is a signal handler or finalizer that holds up the thread, any caller at the interpreter's exit, when the
@@ -489,9 +484,9 @@ class Sender:
                 if _in_uwsgi_master():
                     self.close()
 
-    def _new_queue(
-        self, kind: Callable[[Mapping[str, str], float, Home], _Queue], settings: Mapping[str, str]
-    ) -> _Queue:
+    def _new_queue[Q: SendQueue | RequestQueue](
+        self, kind: Callable[[Mapping[str, str], float, Home], Q], settings: Mapping[str, str]
+    ) -> Q:
         home = self._homes.setdefault(settings.get(_settings.ADDR, ""), Home(self.__own_shard))
         return kind(settings, self._timeout, home)
 
@@ -505,7 +500,7 @@ class Sender:
             return send_queue
         return self._send_queues.setdefault(pid, self._new_queue(SendQueue, _settings.merge(self._given)))
 
-    def _run(self, steps: tracking.Steps[_T]) -> Iterator[_T]:
+    def _run[T](self, steps: tracking.Steps[T]) -> Iterator[T]:
         """Makes the requests of steps, and yields what it has for the caller."""
         step, shard = next(steps), self
         while True:
@@ -528,7 +523,7 @@ class Sender:
             except StopIteration:
                 return
 
-    async def _arun(self, steps: tracking.Steps[_T]) -> AsyncIterator[_T]:
+    async def _arun[T](self, steps: tracking.Steps[T]) -> AsyncIterator[T]:
         step, shard = next(steps), self
         while True:
             try:
@@ -555,21 +550,21 @@ class Sender:
             raise pause.instead
         return pause.seconds
 
-    def _watching(
-        self, steps: Callable[[JobRef, float, float], tracking.Steps[_T]], ref: JobRef, timeout: Duration | None
-    ) -> tracking.Steps[_T]:
+    def _watching[T](
+        self, steps: Callable[[JobRef, float, float], tracking.Steps[T]], ref: JobRef, timeout: Duration | None
+    ) -> tracking.Steps[T]:
         end_by = tracking.deadline(timeout)
         on_shard = partial(self._on_shard, lambda job: steps(job, end_by, self._timeout))
         return search.if_from_outbox(ref, on_shard, search.WAIT_SECONDS, end_by)
 
-    def _changing(self, ref: JobRef, steps: Callable[[JobRef], tracking.Steps[_T]]) -> tracking.Steps[_T]:
+    def _changing[T](self, ref: JobRef, steps: Callable[[JobRef], tracking.Steps[T]]) -> tracking.Steps[T]:
         return search.if_from_outbox(ref, partial(self._on_shard, steps), search.CHANGE_SECONDS)
 
-    def _finish(self, steps: tracking.Steps[_T]) -> _T:
+    def _finish[T](self, steps: tracking.Steps[T]) -> T:
         (value,) = self._run(steps)
         return value
 
-    async def _afinish(self, steps: tracking.Steps[_T]) -> _T:
+    async def _afinish[T](self, steps: tracking.Steps[T]) -> T:
         (value,) = [value async for value in self._arun(steps)]
         return value
 

@@ -7,7 +7,6 @@ import random
 import time
 from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from .. import _settings
 from .._errors import Error, JobNotFound, OutcomeUnknown, Refused, Unavailable
@@ -17,9 +16,6 @@ from .jobwire import JobRef
 from .requestqueue import Request
 from .search import Visit
 from .sendqueue import Results
-
-_Step = TypeVar("_Step")
-_T = TypeVar("_T")
 
 _FORM = 'as in "a=host1:7650,b=host2:7650"'
 # A shard that has failed is avoided for a multiple of the time that its failure has cost, within these limits.
@@ -75,7 +71,7 @@ class Part:
     """The shards that can take the messages if this one is unreachable. Only messages without a key have any."""
     began: float = field(default_factory=time.monotonic)
 
-    def select(self, messages: Sequence[_T]) -> list[_T]:
+    def select[T](self, messages: Sequence[T]) -> list[T]:
         return [messages[i] for i in self.indexes]
 
 
@@ -125,9 +121,9 @@ class Router:
         not_stored = [i for i in part.indexes if isinstance(results[i], Unavailable)]
         return self._anywhere(not_stored, part.alternatives) if not_stored and part.alternatives else None
 
-    def search(
-        self, job: JobRef, steps: Callable[[JobRef], Generator[_Step, bytes, _T]]
-    ) -> Generator[_Step | Visit, bytes, _T]:
+    def search[S, T](
+        self, job: JobRef, steps: Callable[[JobRef], Generator[S, bytes, T]]
+    ) -> Generator[S | Visit, bytes, T]:
         """Runs steps on one shard after the other, until one has the job.
 
         The shard of a unique key must answer first, because another shard can have another job with that key.
@@ -170,7 +166,7 @@ class _Unreachable(Exception):
     """A search could not connect to a shard quickly."""
 
 
-def _first_look(steps: Generator[_Step, bytes, _T]) -> Generator[_Step, bytes, _T]:
+def _first_look[S, T](steps: Generator[S, bytes, T]) -> Generator[S, bytes, T]:
     """Runs steps, but raises _Unreachable unless their first request can be sent soon."""
     step = next(steps)
     if isinstance(step, Request):
@@ -187,7 +183,7 @@ def _first_look(steps: Generator[_Step, bytes, _T]) -> Generator[_Step, bytes, _
             else:
                 step = steps.send(answer)
     except StopIteration as end:
-        value: _T = end.value
+        value: T = end.value
         return value
 
 

@@ -26,7 +26,7 @@ VALUE = struct.Struct("<11x?4xI")  # whether there is a value, and its length
 DETAILS = struct.Struct("<Q2x?")  # the end of the step, and whether a signal is unread
 
 
-def read_steps(job: JobRef, patience: float) -> Generator[Request | list[JobStep], bytes, None]:
+def read_steps(job: JobRef, patience: float) -> Generator[Request | list[JobStep], bytes]:
     """Yields the steps of a job in the group that has its topic's name."""
     place = yield from history._find(job, time.monotonic() + patience)
     if place.state == jobwire.UNKNOWN:

@@ -11,7 +11,6 @@ import math
 import time
 from collections.abc import Generator, Sequence
 from contextlib import suppress
-from typing import TypeAlias, TypeVar
 
 from .._errors import (
     Error,
@@ -34,8 +33,7 @@ from .jobwire import JobRef, WaitAnswer, format_id
 from .requestqueue import Request
 from .wire import Status
 
-_T = TypeVar("_T")
-Steps: TypeAlias = Generator[Request | search.Pause | search.Visit | _T, bytes, None]
+type Steps[T] = Generator[Request | search.Pause | search.Visit | T, bytes]
 
 # The broker answers a wait when its timeout ends. The caller gives up on that answer this much later.
 _ANSWER_GRACE_SECONDS = 1.0
@@ -90,7 +88,7 @@ def seconds_until(end_by: float) -> float | None:
     return None if end_by == math.inf else max(end_by - time.monotonic(), 0)
 
 
-def locate(job: JobRef, end_by: float, patience: float) -> Steps[_T]:
+def locate[T](job: JobRef, end_by: float, patience: float) -> Steps[T]:
     """Raises JobNotFound unless the broker has the job's message."""
     yield from history.find_id(job, min(time.monotonic() + patience, end_by + _ANSWER_GRACE_SECONDS))
 
@@ -310,7 +308,7 @@ def _check_group(answer: WaitAnswer, only_group: str) -> None:
         raise Refused("INVALID", f"the group {answer.job.group} reads the topic {answer.job.topic}")
 
 
-def _check_done(answer: WaitAnswer, end_by: float) -> Generator[Request, bytes, None]:
+def _check_done(answer: WaitAnswer, end_by: float) -> Generator[Request, bytes]:
     if not answer.state or answer.state == "done":
         return
     error = NotDone(format_id(answer.job.id), answer.state, answer.error)

@@ -257,7 +257,7 @@ def encode_message(message: Message) -> Encoded:
 def _encode_properties(message: Message) -> bytes:
     try:
         properties = dict(message.properties or {})
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise TypeError(f"properties must be a dict, not {type(message.properties).__name__}") from None
     if properties.pop(STEP_KEY, None) is not None:  # a child has passed on its own, which must identify only one job
         properties.pop(PARENT, None)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from .._busysteps import StallWatch
 from .._children import Failed
@@ -20,14 +20,12 @@ from .._steps import Steps
 from .steprun import running_step
 from .tasktree import TaskTree
 
-_T = TypeVar("_T")
-
 _TURNS = 16  # of the event loop, in which a branch gets from one step to the next, also through nested tasks
 _REPLAY_PATIENCE_SECONDS = 3  # for stored steps, which a deployment may have removed from the code
 _REPLAY_POLL_SECONDS = 0.005  # a thread can reach a stored step too
 
 
-def in_branch(name: str, step: Callable[[], Awaitable[_T]]) -> Awaitable[_T]:
+def in_branch[T](name: str, step: Callable[[], Awaitable[T]]) -> Awaitable[T]:
     """Runs the asynchronous form of a step."""
     job = running_job.get()
     if not job or not (steps := job._link.steps) or running_step.get()[0] is job or not isinstance(name, str):
@@ -60,7 +58,7 @@ class Branches:
         self._stall_watch: StallWatch | None = None
         self._next: asyncio.Handle | None = None  # what happens unless another step is called
 
-    async def run(self, name: str, step: Callable[[], Awaitable[_T]]) -> _T:
+    async def run[T](self, name: str, step: Callable[[], Awaitable[T]]) -> T:
         steps, key = self._steps, object()
         is_compensation = steps.comes_from_failure(sys.exc_info()[1])
         is_cleanup = is_compensation or isinstance(sys.exc_info()[1], asyncio.CancelledError)

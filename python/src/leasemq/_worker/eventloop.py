@@ -8,15 +8,12 @@ import threading
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from .._app import AroundHook
 from .._job import running_job
 from .call import Call, Ending
 from .process import copy_context, start_thread
-
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
 
 _thread_calls: contextvars.ContextVar[set[Future[Any]]] = contextvars.ContextVar("leasemq_thread_calls")
 """The unfinished calls that the current async job has passed to the default executor."""
@@ -25,7 +22,7 @@ _thread_calls: contextvars.ContextVar[set[Future[Any]]] = contextvars.ContextVar
 class _Executor(ThreadPoolExecutor):
     """The event loop's default executor, which asyncio.to_thread uses. It records the job of each call."""
 
-    def submit(self, fn: Callable[_P, _T], /, *args: _P.args, **kwargs: _P.kwargs) -> Future[_T]:
+    def submit[**P, T](self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         future = super().submit(fn, *args, **kwargs)
         if (calls := _thread_calls.get(None)) is not None:
             calls.add(future)
@@ -97,7 +94,7 @@ class EventLoop:
     def stop_tasks(self) -> None:
         stop_tasks(self._loop)
 
-    def run_until(self, future: Future[_T]) -> _T:
+    def run_until[T](self, future: Future[T]) -> T:
         return self._loop.run_until_complete(asyncio.wrap_future(future, loop=self._loop))
 
     def move_to_background(self) -> None:

@@ -89,7 +89,7 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
                         queue in two.queues or not two.queues
                     ):  # without QUEUES, all count
                         return topic
-        except (ImproperlyConfigured, InvalidTask):  # the other backend reports its own mistakes
+        except ImproperlyConfigured, InvalidTask:  # the other backend reports its own mistakes
             pass
         return ""
 
