@@ -11,6 +11,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -27,7 +28,7 @@ func (run *Run) needTopic(ctx context.Context, c *client.Client, topic string, q
 		return rig.NeedTopic(ctx, c, topic, queues)
 	}
 	err := c.CreateTopicWith(ctx, topic, client.TopicOptions{Queues: queues, MaxAge: topicMaxAge})
-	if refusal, ok := errors.AsType[*client.StatusError](err); ok && refusal.Status == protocol.TopicExists {
+	if refusal, ok := errors.AsType[*client.StatusError](err); ok && refusal.Status == client.StatusTopicExists {
 		return nil
 	}
 	if err != nil {
@@ -45,7 +46,7 @@ func cleanUpGroup(ctx context.Context, c *client.Client, group string, sessions 
 		for _, s := range sessions {
 			s.Close(ctx)
 		}
-		c.DeleteGroup(ctx, group)
+		admin.DeleteGroup(ctx, c, group)
 	})
 }
 
@@ -68,12 +69,12 @@ func (run *Run) removeTemporary(ctx context.Context, prefix string) {
 	}
 	defer rig.CloseAll(clients)
 	c := clients[0]
-	groups, _ := c.ListGroups(ctx) // a user without the rights keeps the groups and topics
+	groups, _ := admin.ListGroups(ctx, c) // a user without the rights keeps the groups and topics
 	for _, g := range groups {
 		if !strings.HasPrefix(g.Name, prefix) {
 			continue
 		}
-		if err := errors.Join(run.endSessions(ctx, c, g.Name), c.DeleteGroup(ctx, g.Name)); err != nil {
+		if err := errors.Join(run.endSessions(ctx, c, g.Name), admin.DeleteGroup(ctx, c, g.Name)); err != nil {
 			run.Note("the group %s may remain in the broker: %v", g.Name, err)
 		}
 	}
@@ -82,7 +83,7 @@ func (run *Run) removeTemporary(ctx context.Context, prefix string) {
 		if !strings.HasPrefix(t.Name, prefix) {
 			continue
 		}
-		if err := c.DeleteTopic(ctx, t.Name); err != nil {
+		if err := admin.DeleteTopic(ctx, c, t.Name); err != nil {
 			run.Note("the topic %s may remain in the broker: %v", t.Name, err)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -148,17 +149,17 @@ func (w *deathsWorkload) Run(ctx context.Context, run *Run) (err error) {
 		return err
 	}
 	defer rig.CloseAll(d.others)
-	admin := d.others[0]
+	operator := d.others[0]
 	defer func() {
-		cleanUpGroup(ctx, admin, run.Group, nil)
-		admin.DeleteTopic(context.WithoutCancel(ctx), d.topic)
+		cleanUpGroup(ctx, operator, run.Group, nil)
+		admin.DeleteTopic(context.WithoutCancel(ctx), operator, d.topic)
 	}()
 	fill := SendOptions{Target: run.Target, Topic: d.topic, Queues: run.Queues, Size: run.Size, Batch: rig.FillBatch, Producers: heldClients, Messages: uint64(w.workers)}
 	if _, err := Send(ctx, fill); err != nil {
 		return err
 	}
-	rules := client.GroupRules{SessionTimeoutMs: uint32(w.timeout.Milliseconds()), HeartbeatMs: uint32(w.timeout.Milliseconds() / 3), Assigned: w.assigned}
-	if err := plumbing.CreateGroup(ctx, admin, run.Group, rules); err != nil {
+	rules := protocol.GroupRules{SessionTimeoutMs: uint32(w.timeout.Milliseconds()), HeartbeatMs: uint32(w.timeout.Milliseconds() / 3), Assigned: w.assigned}
+	if err := plumbing.CreateGroup(ctx, operator, run.Group, rules); err != nil {
 		return fmt.Errorf("bench: group %s: %w", run.Group, err)
 	}
 	d.dying = &rawWorkers{
@@ -172,12 +173,12 @@ func (w *deathsWorkload) Run(ctx context.Context, run *Run) (err error) {
 	}
 	run.Count("registered_per_s", uint64(float64(w.workers)/time.Since(began).Seconds()))
 	handOver, leaseEnd := run.Lane("hand_over", true), run.Lane("lease_end", true)
-	unrelated, err := newShortLeases(ctx, admin, run.Group+"-unrelated")
+	unrelated, err := newShortLeases(ctx, operator, run.Group+"-unrelated")
 	if err != nil {
 		return err
 	}
 	defer unrelated.close(ctx)
-	return run.besideHeartbeats(ctx, admin, func() error {
+	return run.besideHeartbeats(ctx, operator, func() error {
 		beside, stop := context.WithCancel(ctx)
 		ended := make(chan error, 1)
 		go func() { ended <- unrelated.run(beside, leaseEnd) }()

@@ -84,7 +84,7 @@ func (c *FrameConn) readAnswer(op protocol.Opcode) (protocol.Header, error) {
 		case h.Status != protocol.OK && c.refused != nil:
 			c.refused.Add(1)
 		case h.Status != protocol.OK:
-			return h, fmt.Errorf("bench: %w", &client.StatusError{Op: op, Status: h.Status})
+			return h, fmt.Errorf("bench: %w", &client.StatusError{Op: client.Op(op), Status: client.Status(h.Status)})
 		}
 		return h, nil
 	}
@@ -115,5 +115,5 @@ func closedByBroker(status protocol.Status) error {
 	if status == protocol.TooManyConnections {
 		why = "the broker's limit of open files (ulimit -n) is too low for so many connections"
 	}
-	return fmt.Errorf("bench: %s: %w", why, &client.StatusError{Op: protocol.OpGoodbye, Status: status})
+	return fmt.Errorf("bench: %s: %w", why, &client.StatusError{Op: client.Op(protocol.OpGoodbye), Status: client.Status(status)})
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -111,7 +112,7 @@ func (w *heartbeatWorkload) Run(ctx context.Context, run *Run) error {
 		return err
 	}
 	ms := uint32(w.interval.Milliseconds())
-	rules := client.GroupRules{HeartbeatMs: ms, SessionTimeoutMs: max(ms*10/3, protocol.MinSessionTimeoutMs)}
+	rules := protocol.GroupRules{HeartbeatMs: ms, SessionTimeoutMs: max(ms*10/3, protocol.MinSessionTimeoutMs)}
 	if err := plumbing.CreateGroup(ctx, clients[0], run.Group, rules); err != nil {
 		return fmt.Errorf("bench: group %s: %w", run.Group, err)
 	}
@@ -251,7 +252,7 @@ func (b *beatingSessions) measure(ctx context.Context, clients []*client.Client)
 	}
 	run.Count("pops_waiting", metrics["pops_parked"])
 	run.report.always = append(run.report.always, Goal{Metric: "pops_waiting", Bound: float64(b.pops)})
-	groups, err := clients[0].ListGroups(ctx)
+	groups, err := admin.ListGroups(ctx, clients[0])
 	if err != nil {
 		return fmt.Errorf("bench: groups: %w", err)
 	}

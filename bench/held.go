@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/bench/internal/rig"
-	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 const (
@@ -33,7 +33,7 @@ func (run *Run) hold(ctx context.Context, leases int) (release func(), err error
 		cleanUpGroup(ctx, clients[0], group, nil)
 		rig.CloseAll(clients)
 	}
-	if err := plumbing.CreateGroup(ctx, clients[0], group, client.GroupRules{MaxInvisibleMs: uint32(heldFor.Milliseconds())}); err != nil {
+	if err := plumbing.CreateGroup(ctx, clients[0], group, protocol.GroupRules{MaxInvisibleMs: uint32(heldFor.Milliseconds())}); err != nil {
 		return release, fmt.Errorf("bench: group %s: %w", group, err)
 	}
 	if err := rig.LeaseAll(ctx, clients, (leases+heldShare-1)/heldShare, leases, rig.HeldGroup{Group: group, Topic: topic, Invisible: heldFor}); err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -92,16 +93,16 @@ func (w *outageWorkload) Run(ctx context.Context, run *Run) (err error) {
 		return err
 	}
 	defer rig.CloseAll(o.workers)
-	admin := o.workers[0]
+	operator := o.workers[0]
 	fill := SendOptions{Target: run.Target, Topic: o.jobs, Queues: run.Queues, Size: run.Size, Batch: rig.FillBatch, Producers: heldClients, Messages: run.Messages}
 	if _, err := Send(ctx, fill); err != nil {
 		return err
 	}
-	defer admin.DeleteTopic(context.WithoutCancel(ctx), o.jobs)
-	if err := admin.CreateGroupWith(ctx, run.Group, o.rules()); err != nil {
+	defer admin.DeleteTopic(context.WithoutCancel(ctx), operator, o.jobs)
+	if err := operator.CreateGroupWith(ctx, run.Group, o.rules()); err != nil {
 		return fmt.Errorf("bench: group %s: %w", run.Group, err)
 	}
-	defer cleanUpGroup(ctx, admin, run.Group, nil)
+	defer cleanUpGroup(ctx, operator, run.Group, nil)
 	if o.beside, err = run.newPaced(ctx, run.Group+"-beside"); err != nil {
 		return err
 	}

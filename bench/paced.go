@@ -10,6 +10,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 // pacedBytes is the minimum size of a body, which holds the start of its latency.
@@ -56,7 +57,7 @@ func (p *paced) close(ctx context.Context) {
 	p.stop()
 	p.working.Wait()
 	cleanUpGroup(ctx, p.clients[0], p.group, []*client.Session{p.session})
-	p.clients[0].DeleteTopic(context.WithoutCancel(ctx), p.topic)
+	admin.DeleteTopic(context.WithoutCancel(ctx), p.clients[0], p.topic)
 	rig.CloseAll(p.clients)
 }
 

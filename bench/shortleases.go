@@ -8,6 +8,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 const (
@@ -39,7 +40,7 @@ func newShortLeases(ctx context.Context, c *client.Client, name string) (*shortL
 
 func (l *shortLeases) close(ctx context.Context) {
 	cleanUpGroup(ctx, l.client, l.name, []*client.Session{l.session})
-	l.client.DeleteTopic(context.WithoutCancel(ctx), l.name)
+	admin.DeleteTopic(context.WithoutCancel(ctx), l.client, l.name)
 }
 
 // run lets leases expire until ctx ends, and records how late each redelivery is.

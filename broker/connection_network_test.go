@@ -14,6 +14,7 @@ import (
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/netserver"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // served is an engine behind a real network.
@@ -187,7 +188,7 @@ func TestConsumersOverTheNetwork(t *testing.T) {
 	if err := admin.CreateTopicWith(ctx, "jobs", client.TopicOptions{Queues: 4}); err != nil {
 		t.Fatal(err)
 	}
-	if err := plumbing.CreateGroup(ctx, admin, "group", client.GroupRules{BackOffMinMs: 10, BackOffMaxMs: 10}); err != nil {
+	if err := plumbing.CreateGroup(ctx, admin, "group", protocol.GroupRules{BackOffMinMs: 10, BackOffMaxMs: 10}); err != nil {
 		t.Fatal(err)
 	}
 	var mu sync.Mutex

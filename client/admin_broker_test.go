@@ -10,13 +10,14 @@ import (
 
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 // shownAction is what a test compares of an action.
-func shownAction(x *client.Action) string {
+func shownAction(x *admin.Action) string {
 	s := fmt.Sprintf("%s topic=%s group=%s messages=%d", x.Name, x.Topic, x.Group, x.Messages)
 	if x.Requests != 1 {
 		s += fmt.Sprintf(" requests=%d", x.Requests)
@@ -27,15 +28,15 @@ func shownAction(x *client.Action) string {
 	if x.Details != "" {
 		s += " [" + x.Details + "]"
 	}
-	if x.Status != protocol.OK {
+	if x.Status != client.StatusOK {
 		s += " " + x.Status.String()
 	}
 	return s
 }
 
-func actionsOf(t *testing.T, c *client.Client, f client.ActionFilter) (list []*client.Action) {
+func actionsOf(t *testing.T, c *client.Client, f admin.ActionFilter) (list []*admin.Action) {
 	t.Helper()
-	for x, err := range c.Actions(t.Context(), f) {
+	for x, err := range admin.Actions(t.Context(), c, f) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -78,23 +79,23 @@ func TestEveryActionIsNoted(t *testing.T) {
 			return operator.UpdateTopicWith(ctx, "orders", client.TopicOptions{Queues: 2, UniqueKeyFor: 10 * time.Minute})
 		})
 		does("group create topic= group=billing messages=0 [--back-off none --max-failures 1]", func() error {
-			return plumbing.CreateGroup(ctx, operator, "billing", client.GroupRules{MaxFailures: 1, BackOff: protocol.BackOffNone})
+			return plumbing.CreateGroup(ctx, operator, "billing", protocol.GroupRules{MaxFailures: 1, BackOff: protocol.BackOffNone})
 		})
 		does("group update topic= group=billing messages=0 [--invisible 1m --max-renewals 7]", func() error {
-			return plumbing.UpdateGroup(ctx, operator, "billing", client.GroupRules{InvisibleMs: 60_000, MaxRenewals: 7})
+			return plumbing.UpdateGroup(ctx, operator, "billing", protocol.GroupRules{InvisibleMs: 60_000, MaxRenewals: 7})
 		})
 		does("group update topic= group=billing messages=0 [--max-renewals -1 --max-total 0 --back-off exponential --max-failures -1 --hold forever --pause 0]", func() error {
-			return plumbing.UpdateGroup(ctx, operator, "billing", client.GroupRules{
+			return plumbing.UpdateGroup(ctx, operator, "billing", protocol.GroupRules{
 				MaxRenewals: protocol.UnlimitedRenewals, MaxTotalMs: protocol.UnlimitedTotal, BackOff: protocol.BackOffExponentialAgain, MaxFailures: 255,
 				HoldMs: protocol.HoldForever, PauseMs: protocol.EndPause,
 			})
 		})
 		does("group update topic= group=billing messages=0 [--back-off none --max-failures 1]", func() error {
-			return plumbing.UpdateGroup(ctx, operator, "billing", client.GroupRules{MaxFailures: 1, BackOff: protocol.BackOffNone})
+			return plumbing.UpdateGroup(ctx, operator, "billing", protocol.GroupRules{MaxFailures: 1, BackOff: protocol.BackOffNone})
 		})
-		does("group pause topic= group=billing messages=0", func() error { return operator.PauseGroup(ctx, "billing", 0) })
-		does("group pause topic= group=billing messages=0 [--for 1h]", func() error { return operator.PauseGroup(ctx, "billing", time.Hour) })
-		does("group resume topic= group=billing messages=0", func() error { return operator.ResumeGroup(ctx, "billing") })
+		does("group pause topic= group=billing messages=0", func() error { return admin.PauseGroup(ctx, operator, "billing", 0) })
+		does("group pause topic= group=billing messages=0 [--for 1h]", func() error { return admin.PauseGroup(ctx, operator, "billing", time.Hour) })
+		does("group resume topic= group=billing messages=0", func() error { return admin.ResumeGroup(ctx, operator, "billing") })
 
 		p := worker.Producer(client.ProducerOptions{})
 		var ids []client.MessageID
@@ -111,17 +112,17 @@ func TestEveryActionIsNoted(t *testing.T) {
 			t.Fatalf("%d messages", len(batch.Deliveries))
 		}
 		does("lease extend topic=orders group=billing messages=1 consumer=worker-2 [--by 10m]", func() error {
-			_, err := operator.ExtendLease(ctx, "billing", ids[0], 0, 10*time.Minute, false)
+			_, err := admin.ExtendLease(ctx, operator, "billing", ids[0], 0, 10*time.Minute, false)
 			return err
 		})
 		does("lease release topic=orders group=billing messages=2 requests=2 consumer=worker-2", func() error {
-			_, err := operator.ReleaseLease(ctx, "billing", ids[0], 0)
+			_, err := admin.ReleaseLease(ctx, operator, "billing", ids[0], 0)
 			ok(err)
-			_, err = operator.ReleaseLease(ctx, "billing", ids[1], 0)
+			_, err = admin.ReleaseLease(ctx, operator, "billing", ids[1], 0)
 			return err
 		})
 		does("lease release topic=orders group=billing messages=0 NOT_LEASED", func() error {
-			_, err := operator.ReleaseLease(ctx, "billing", ids[1], 0)
+			_, err := admin.ReleaseLease(ctx, operator, "billing", ids[1], 0)
 			return err
 		})
 		does("message cancel topic=orders group=billing messages=1", func() error {
@@ -131,7 +132,7 @@ func TestEveryActionIsNoted(t *testing.T) {
 		_, err = s.Ack(ctx, batch.Deliveries[2])
 		ok(err)
 		does("session fence topic= group=billing messages=1 consumer=worker-2", func() error {
-			_, err := operator.FenceSession(ctx, "", s.ID())
+			_, err := admin.FenceSession(ctx, operator, "", s.ID())
 			return err
 		})
 
@@ -175,10 +176,10 @@ func TestEveryActionIsNoted(t *testing.T) {
 			_, err := clienthook.Of(operator).Recall(ctx, "orders", delayed)
 			return err
 		})
-		does("topic purge topic=orders group= messages=4", func() error { return operator.PurgeTopic(ctx, "orders") })
-		does("topic delete topic=orders group= messages=0", func() error { return operator.DeleteTopic(ctx, "orders") })
-		does("group delete topic= group=billing messages=0", func() error { return operator.DeleteGroup(ctx, "billing") })
-		does("group delete topic= group=billing messages=0 GROUP_NOT_FOUND", func() error { return operator.DeleteGroup(ctx, "billing") })
+		does("topic purge topic=orders group= messages=4", func() error { return admin.PurgeTopic(ctx, operator, "orders") })
+		does("topic delete topic=orders group= messages=0", func() error { return admin.DeleteTopic(ctx, operator, "orders") })
+		does("group delete topic= group=billing messages=0", func() error { return admin.DeleteGroup(ctx, operator, "billing") })
+		does("group delete topic= group=billing messages=0 GROUP_NOT_FOUND", func() error { return admin.DeleteGroup(ctx, operator, "billing") })
 
 		// Implicit actions: creation by the first request that needs it, and fencing by a new registration.
 		does("topic create topic=new group= messages=0 [by the first SEND]", func() error {
@@ -195,7 +196,7 @@ func TestEveryActionIsNoted(t *testing.T) {
 		})
 
 		for _, when := range []string{"at once", "later"} {
-			got := actionsOf(t, operator, client.ActionFilter{})
+			got := actionsOf(t, operator, admin.ActionFilter{})
 			if len(got) != len(want) {
 				t.Errorf("%s: %d actions, not %d", when, len(got), len(want))
 			}
@@ -203,21 +204,21 @@ func TestEveryActionIsNoted(t *testing.T) {
 				if j := len(want) - 1 - i; j >= 0 && shownAction(x) != want[j] {
 					t.Errorf("%s: %s\nnot %s", when, shownAction(x), want[j])
 				}
-				if x.ClientInfo != "ada at desk-2" || x.Address == "" || time.Since(x.Time) > time.Minute || (x.Status == protocol.OK) != (x.Error == "") &&
-					x.Status != protocol.NotPending {
+				if x.ClientInfo != "ada at desk-2" || x.Address == "" || time.Since(x.Time) > time.Minute || (x.Status == client.StatusOK) != (x.Error == "") &&
+					x.Status != client.StatusNotPending {
 					t.Errorf("%s: %+v", when, x)
 				}
 			}
 			time.Sleep(5 * time.Second)
 		}
-		if got := actionsOf(t, operator, client.ActionFilter{Group: "billing", Topic: "orders", Max: 3}); len(got) != 3 || got[0].Name != "dlq drop" {
+		if got := actionsOf(t, operator, admin.ActionFilter{Group: "billing", Topic: "orders", Max: 3}); len(got) != 3 || got[0].Name != "dlq drop" {
 			t.Errorf("of a group and a topic: %d", len(got))
 		}
 		time.Sleep(2 * time.Minute)
-		if err := operator.PurgeTopic(ctx, "new"); err != nil {
+		if err := admin.PurgeTopic(ctx, operator, "new"); err != nil {
 			t.Fatal(err)
 		}
-		if got := actionsOf(t, operator, client.ActionFilter{Within: time.Minute}); len(got) != 1 || got[0].Name != "topic purge" || got[0].Messages != 1 {
+		if got := actionsOf(t, operator, admin.ActionFilter{Within: time.Minute}); len(got) != 1 || got[0].Name != "topic purge" || got[0].Messages != 1 {
 			t.Errorf("of the last minute: %d", len(got))
 		}
 	})
@@ -240,11 +241,11 @@ func TestNewestActionIsFirst(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
-		if err := operator.DeleteTopic(t.Context(), "last"); err != nil {
+		if err := admin.DeleteTopic(t.Context(), operator, "last"); err != nil {
 			t.Fatal(err)
 		}
 		for range 3 {
-			if got := actionsOf(t, operator, client.ActionFilter{Max: 1}); len(got) != 1 || got[0].Name != "topic delete" {
+			if got := actionsOf(t, operator, admin.ActionFilter{Max: 1}); len(got) != 1 || got[0].Name != "topic delete" {
 				t.Errorf("the newest: %s", shownAction(got[0]))
 			}
 			time.Sleep(2 * time.Minute)

@@ -80,9 +80,50 @@ type GroupOptions struct {
 	// releases the leases of stalled handlers.
 	Stalled   time.Duration
 	OnStalled OnStalled
-	// Pause stops deliveries for this long from now, or until ResumeGroup if it is negative. See Client.PauseGroup.
+	// Pause stops deliveries for this long from now, or until ResumeGroup if it is negative. See admin.PauseGroup.
 	Pause time.Duration
 }
+
+// BackOff selects how the wait before a retry grows.
+type BackOff uint8
+
+// The kinds of back-off.
+const (
+	BackOffExponential = BackOff(protocol.BackOffExponential) // doubles from BackOffMin to BackOffMax, with jitter
+	BackOffNone        = BackOff(protocol.BackOffNone)        // no wait
+	BackOffFixed       = BackOff(protocol.BackOffFixed)       // always BackOffMin
+	BackOffLevels      = BackOff(protocol.BackOffLevels)      // 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h
+
+	// BackOffExponentialAgain selects BackOffExponential in an update, where zero means no change.
+	BackOffExponentialAgain = BackOff(protocol.BackOffExponentialAgain)
+)
+
+// String returns the value of the flag --back-off.
+func (b BackOff) String() string { return protocol.BackOff(b).String() }
+
+// OnDead selects whether a dead letter in an ordered group blocks the later messages of its order key.
+type OnDead uint8
+
+const (
+	// OnDeadFree lets the later messages of the key run.
+	OnDeadFree = OnDead(protocol.OnDeadFree)
+	// OnDeadHold blocks the later messages of the key until the dead letter is retried or dropped.
+	OnDeadHold = OnDead(protocol.OnDeadHold)
+	// OnDeadFreeAgain selects OnDeadFree in an update, where zero means no change.
+	OnDeadFreeAgain = OnDead(protocol.OnDeadFreeAgain)
+)
+
+// OnStalled selects what happens to the leases of a stalled consumer.
+type OnStalled uint8
+
+const (
+	// OnStalledMark only marks the consumer as stalled.
+	OnStalledMark = OnStalled(protocol.OnStalledMark)
+	// OnStalledRelease also releases the leases of the stalled handlers, or all leases if no handler makes progress.
+	OnStalledRelease = OnStalled(protocol.OnStalledRelease)
+	// OnStalledMarkAgain selects OnStalledMark in an update, where zero means no change.
+	OnStalledMarkAgain = OnStalled(protocol.OnStalledMarkAgain)
+)
 
 // CreateGroupWith creates a group. If the name is taken, the error matches ErrExists.
 func (c *Client) CreateGroupWith(ctx context.Context, name string, o GroupOptions) error {
@@ -102,15 +143,15 @@ func (c *Client) UpdateGroupWith(ctx context.Context, name string, o GroupOption
 	return c.putGroup(ctx, protocol.OpUpdateGroup, name, rules)
 }
 
-func (c *Client) putGroup(ctx context.Context, op protocol.Opcode, name string, rules GroupRules) error {
+func (c *Client) putGroup(ctx context.Context, op protocol.Opcode, name string, rules protocol.GroupRules) error {
 	request := protocol.GroupRequest{Name: name, Rules: rules}
 	return c.admin(ctx, op, request.Validate(), &request, nil)
 }
 
 // rules converts o to GroupRules. Each option sets the rule with the same field name, ignoring the suffix Ms. The
 // request's Validate checks the values later.
-func (o *GroupOptions) rules(op protocol.Opcode) (r GroupRules, err error) {
-	options, fields := reflect.ValueOf(o).Elem(), reflect.TypeFor[GroupRules]()
+func (o *GroupOptions) rules(op protocol.Opcode) (r protocol.GroupRules, err error) {
+	options, fields := reflect.ValueOf(o).Elem(), reflect.TypeFor[protocol.GroupRules]()
 	for i := range protocol.Rules { // in the order of the fields
 		x := &protocol.Rules[i]
 		option := options.FieldByName(strings.TrimSuffix(fields.Field(i).Name, "Ms"))
@@ -172,31 +213,6 @@ func (o *GroupOptions) rules(op protocol.Opcode) (r GroupRules, err error) {
 	return r, nil
 }
 
-// PauseGroup stops deliveries to a group for the given time, or until ResumeGroup if length is 0. Consumers finish
-// their leased messages, and their pops wait. The pause survives a broker restart, and replaces any earlier pause.
-//
-// Errors: ErrGroupNotFound.
-func (c *Client) PauseGroup(ctx context.Context, name string, length time.Duration) error {
-	ms := protocol.PauseForever
-	switch {
-	case length < 0 || length%time.Millisecond != 0:
-		return invalid(protocol.OpUpdateGroup, "invalid pause %v: must be whole milliseconds", length)
-	case length > 0:
-		ms = uint64(length.Milliseconds())
-	}
-	return c.putGroup(ctx, protocol.OpUpdateGroup, name, GroupRules{PauseMs: ms})
-}
-
-// ResumeGroup ends the pause of a group. It does nothing if the group is not paused.
-func (c *Client) ResumeGroup(ctx context.Context, name string) error {
-	return c.putGroup(ctx, protocol.OpUpdateGroup, name, GroupRules{PauseMs: protocol.EndPause})
-}
-
-// DeleteGroup deletes a group and its positions. The broker refuses while the group has live sessions.
-func (c *Client) DeleteGroup(ctx context.Context, name string) error {
-	return c.admin(ctx, protocol.OpDeleteGroup, protocol.CheckName("group", name), &protocol.NameRequest{Name: name}, nil)
-}
-
 // KeyLimit limits the messages of one order key in a group. Either field can be NoKeyLimit.
 type KeyLimit struct {
 	Running   int // maximum number of leased messages; 0 pauses the key
@@ -205,16 +221,6 @@ type KeyLimit struct {
 
 // NoKeyLimit means no limit in a field of KeyLimit.
 const NoKeyLimit = -1
-
-// Key describes an order key that has its own limits or has blocked messages. In a fair group, Waiting also counts
-// the key's ready messages.
-type Key struct {
-	Key     string // empty for the messages without an order key in a fair group
-	Running uint32 // leased messages
-	Waiting uint64 // blocked messages, including one that is about to be delivered
-	Limit   KeyLimit
-	Own     bool // whether the limit is the key's own rather than the group's
-}
 
 // SetKeyLimit sets limits for one order key, which override GroupOptions.MaxPerKey and MaxKeyRate. They apply at once,
 // but do not stop running handlers. KeyLimit{Running: 0, PerSecond: NoKeyLimit} pauses the key.
@@ -238,6 +244,16 @@ func (c *Client) ClearKeyLimit(ctx context.Context, group, key string) error {
 	return c.admin(ctx, protocol.OpSetKeyLimit, r.Validate(), r, nil)
 }
 
+// Key describes an order key that has its own limits or has blocked messages. In a fair group, Waiting also counts
+// the key's ready messages.
+type Key struct {
+	Key     string // empty for the messages without an order key in a fair group
+	Running uint32 // leased messages
+	Waiting uint64 // blocked messages, including one that is about to be delivered
+	Limit   KeyLimit
+	Own     bool // whether the limit is the key's own rather than the group's
+}
+
 // Keys returns a group's order keys that have their own limits, and the 100 other keys with the most blocked messages.
 // Keys with more blocked messages come first. The list is cut off at 8 MiB.
 //
@@ -250,7 +266,8 @@ func (c *Client) Keys(ctx context.Context, group string) ([]Key, error) {
 	list := make([]Key, 0, len(a.Rows))
 	for i := range a.Rows {
 		x := &a.Rows[i]
-		list = append(list, Key{Key: x.Key, Running: x.Running, Waiting: x.Waiting, Own: x.Own, Limit: KeyLimit{keyLimit(x.MostAtOnce), keyLimit(x.PerSecond)}})
+		limit := KeyLimit{Running: keyLimit(x.MostAtOnce), PerSecond: keyLimit(x.PerSecond)}
+		list = append(list, Key{Key: x.Key, Running: x.Running, Waiting: x.Waiting, Own: x.Own, Limit: limit})
 	}
 	return list, nil
 }
@@ -279,11 +296,11 @@ func (c *Client) groupByKey(m protocol.GroupByKey) {
 // or MaxSessionLosses was never set, it is 255 (no limit) here, whereas ShowGroup reports its default.
 //
 // Errors: ErrGroupNotFound.
-func (c *Client) groupRules(ctx context.Context, name string) (GroupRules, error) {
+func (c *Client) groupRules(ctx context.Context, name string) (protocol.GroupRules, error) {
 	var answer protocol.GroupRequest
 	request := &protocol.NameRequest{Name: name}
 	if err := c.admin(ctx, protocol.OpShowRules, protocol.CheckName("group", name), request, &answer); err != nil {
-		return GroupRules{}, err
+		return protocol.GroupRules{}, err
 	}
 	return answer.Rules, nil
 }

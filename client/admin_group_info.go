@@ -3,144 +3,113 @@ package client
 import (
 	"context"
 	"iter"
+	"reflect"
 	"time"
 
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// GroupSummary describes a group in the result of Client.ListGroups. It has these fields:
-//
-//	Name     string
-//	ID       uint32  never reused, even after the group is deleted
-//	Sessions uint32  registered consumers
-//	Leased   uint64  leased messages
-//	Waiting  uint64  messages that are retrying, or ready again after an earlier lease
-//
-// Client.Backlog reports the ready messages.
-type GroupSummary = protocol.GroupSummary
+// GroupInfo is the result of Client.ShowGroup.
+type GroupInfo struct {
+	Name    string
+	ID      uint32 // never reused, even after the group is deleted
+	Version uint64 // grows whenever a session starts or ends
+	IdleMs  uint64 // time without a session; retrying dead letters resets it
+	Rules   GroupRules
 
-// GroupRules are the rules of a group in the form that the broker uses, with times in milliseconds. GroupOptions is
-// more convenient for setting them. A zero field means the default, or no change in an update. The fields and
-// their defaults are:
-//
-//	InvisibleMs      uint32     length of a lease: 30,000
-//	MaxInvisibleMs   uint32     maximum length of a lease or renewal: 21,600,000 (6 h)
-//	MaxRenewals      uint16     renewals per attempt, or protocol.UnlimitedRenewals: 3
-//	MaxTotalMs       uint64     maximum duration of an attempt, or protocol.UnlimitedTotal: no limit
-//	HeartbeatMs      uint32     time between heartbeats: 3,000
-//	SessionTimeoutMs uint32     time without a heartbeat that ends a session: 10,000
-//	BackOff          BackOff    how the wait before a retry grows: BackOffExponential
-//	BackOffMinMs     uint32     wait after the first failure: 1,000
-//	BackOffMaxMs     uint32     longest wait: 300,000 (5 min)
-//	MaxFailures      uint8      failures that make a message dead: reported as 16, but enforced only if set
-//	MaxExpiries      uint8      expiries that make a message dead: reported as 5, but enforced only if set
-//	MaxSessionLosses uint8      session losses that make a message dead: reported as 3, but enforced only if set
-//	MaxInFlight      uint32     maximum number of leases per queue: 10,000
-//	HoldMs           uint64     how long messages are kept without a session, or protocol.HoldForever: no limit
-//	Ordered          bool       whether messages with one order key run one at a time, in order: no
-//	Assigned         bool       whether each queue belongs to one consumer: no
-//	PauseMs          uint64     remaining time of a pause (Client.PauseGroup): none
-//	DeadForMs        uint64     how long a dead letter is kept, or protocol.HoldForever: 2,592,000,000 (30 days)
-//	From             uint64     start in a new topic, in Unix milliseconds or protocol.FromLatest: earliest
-//	Unordered        bool       whether an update turns Ordered off: no
-//	OnDead           OnDead     whether a dead letter blocks its order key: OnDeadFree
-//	MaxPerKey        uint32     leased messages per order key, or protocol.UnlimitedPerKey: no limit
-//	MaxKeyRate       uint32     starts per second and order key, or protocol.UnlimitedPerKey: no limit
-//	Unassigned       bool       whether an update turns Assigned off: no
-//	MoveMs           uint32     time that a consumer has to hand over a queue: 30,000
-//	StalledMs        uint64     time without progress until a consumer is stalled, or protocol.NeverStalled: 600,000
-//	OnStalled        OnStalled  whether the leases of a stalled consumer are released: OnStalledMark
-//	MaxRate          uint32     starts of the whole group per RatePerMs, or protocol.UnlimitedRate: no limit
-//	RatePerMs        uint32     period of MaxRate: 1,000
-//	Fair             bool       whether the order key with the fewest leased messages goes first: no
-//	Unfair           bool       whether an update turns Fair off: no
-type GroupRules = protocol.GroupRules
+	Sessions []SessionInfo // at most 4,096
+	Cursors  []CursorInfo  // the group's progress in each queue that it reads; at most 16,384
+	// SessionsLeftOff and CursorsLeftOff count what did not fit.
+	SessionsLeftOff, CursorsLeftOff uint32
+}
 
-// BackOff selects how the wait before a retry grows.
-type BackOff = protocol.BackOff
+// GroupRules are the rules of a group as the broker reports them, with defaults filled in and times in milliseconds.
+// GroupOptions explains each rule under the same name, without the suffix Ms. The largest value of a field's type means
+// "no limit", "never" or "forever".
+type GroupRules struct {
+	InvisibleMs, MaxInvisibleMs uint32
+	MaxRenewals                 uint16
+	MaxTotalMs                  uint64 // 0 means no limit
 
-// OnStalled selects what happens to the leases of a stalled consumer.
-type OnStalled = protocol.OnStalled
+	HeartbeatMs, SessionTimeoutMs uint32
 
-// OnDead selects whether a dead letter in an ordered group blocks the later messages of its order key.
-type OnDead = protocol.OnDead
+	BackOff                    BackOff
+	BackOffMinMs, BackOffMaxMs uint32
+	// These three limits are reported as 16, 5 and 3 if they were never set, but are then not enforced.
+	MaxFailures, MaxExpiries, MaxSessionLosses uint8
+	DeadForMs                                  uint64
 
-const (
-	// OnDeadFree lets the later messages of the key run.
-	OnDeadFree = protocol.OnDeadFree
-	// OnDeadHold blocks the later messages of the key until the dead letter is retried or dropped.
-	OnDeadHold = protocol.OnDeadHold
-	// OnStalledMark only marks the consumer as stalled. To select it in an update, where zero means no change, use
-	// OnStalledMarkAgain.
-	OnStalledMark, OnStalledMarkAgain = protocol.OnStalledMark, protocol.OnStalledMarkAgain
-	// OnStalledRelease also releases the leases of the stalled handlers, or all leases if no handler makes progress.
-	OnStalledRelease = protocol.OnStalledRelease
-	// OnDeadFreeAgain selects OnDeadFree in an update, where zero means no change.
-	OnDeadFreeAgain = protocol.OnDeadFreeAgain
-)
+	MaxInFlight uint32
+	HoldMs      uint64
+	From        uint64 // in Unix milliseconds; 0 means the earliest message
 
-const (
-	BackOffExponential = protocol.BackOffExponential // doubles from BackOffMinMs to BackOffMaxMs, with jitter
-	BackOffNone        = protocol.BackOffNone        // no wait
-	BackOffFixed       = protocol.BackOffFixed       // always BackOffMinMs
-	BackOffLevels      = protocol.BackOffLevels      // 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h
+	Ordered, Fair         bool
+	OnDead                OnDead
+	MaxPerKey, MaxKeyRate uint32 // 0 means no limit
+	MaxRate, RatePerMs    uint32 // a MaxRate of 0 means no limit
 
-	// BackOffExponentialAgain selects BackOffExponential in an update, where zero means no change.
-	BackOffExponentialAgain = protocol.BackOffExponentialAgain
-)
+	Assigned bool
+	MoveMs   uint32
 
-// GroupInfo is the result of Client.ShowGroup. It has these fields:
-//
-//	Name            string
-//	ID              uint32
-//	Version         uint64         grows whenever a session starts or ends
-//	IdleMs          uint64         time without a session; retrying dead letters resets it
-//	Rules           GroupRules     the rules, with defaults filled in
-//	Sessions        []SessionInfo  at most 4,096
-//	Cursors         []CursorInfo   the group's progress in each queue that it reads; at most 16,384
-//	SessionsLeftOff uint32         number of sessions that did not fit
-//	CursorsLeftOff  uint32         number of cursors that did not fit
-type GroupInfo = protocol.ShowGroupAnswer
+	StalledMs uint64
+	OnStalled OnStalled
+	PauseMs   uint64 // the remaining time of a pause; 0 if the group is not paused
+}
 
-// SessionInfo describes a registered consumer in GroupInfo. It has these fields:
-//
-//	Session    uint64  the value of Session.ID
-//	ConsumerID string
-//	ClientInfo string
-//	Leases     uint32  number of leased messages
-//	SilentMs   uint32  time since the broker last heard from the session
-type SessionInfo = protocol.SessionInfo
-
-// CursorInfo describes a group's progress in one queue, in GroupInfo. It has these fields:
-//
-//	Topic   string
-//	Queue   uint16
-//	Next    uint64  the first offset that was never leased
-//	End     uint64  the offset that the next message will get
-//	Leased  uint64  leased messages
-//	Waiting uint64  messages that are retrying, or ready again after an earlier lease
-//	Settled uint64  messages that are done
-//	Skipped uint64  messages that the tag filter excluded, or that precede the group's start
-//	Dropped uint64  messages that retention deleted before they were done
-type CursorInfo = protocol.CursorInfo
-
-// ListGroups returns all groups, sorted by name.
-func (c *Client) ListGroups(ctx context.Context) ([]GroupSummary, error) {
-	var answer protocol.ListGroupsAnswer
-	if err := c.admin(ctx, protocol.OpListGroups, nil, nil, &answer); err != nil {
-		return nil, err
+// groupRulesOf copies each field from the rule of the same name.
+func groupRulesOf(wire protocol.GroupRules) (rules GroupRules) {
+	for field, value := range reflect.ValueOf(&rules).Elem().Fields() {
+		value.Set(reflect.ValueOf(wire).FieldByName(field.Name).Convert(field.Type))
 	}
-	return answer.Groups, nil
+	return rules
+}
+
+// SessionInfo describes a registered consumer in GroupInfo.
+type SessionInfo struct {
+	Session    uint64 // the value of Session.ID
+	ConsumerID string
+	ClientInfo string
+	Leases     uint32 // number of leased messages
+	SilentMs   uint32 // time since the broker last heard from the session
+}
+
+// CursorInfo describes a group's progress in one queue, in GroupInfo.
+type CursorInfo struct {
+	Topic   string
+	Queue   uint16
+	Next    uint64 // the first offset that was never leased
+	End     uint64 // the offset that the next message will get
+	Leased  uint64 // leased messages
+	Waiting uint64 // messages that are retrying, or ready again after an earlier lease
+	Settled uint64 // messages that are done
+	Skipped uint64 // messages that the tag filter excluded, or that precede the group's start
+	Dropped uint64 // messages that retention deleted before they were done
 }
 
 // ShowGroup returns a group's rules, sessions and positions.
+//
+// Errors: ErrGroupNotFound.
 func (c *Client) ShowGroup(ctx context.Context, name string) (*GroupInfo, error) {
-	answer := new(protocol.ShowGroupAnswer)
-	err := c.admin(ctx, protocol.OpShowGroup, protocol.CheckName("group", name), &protocol.NameRequest{Name: name}, answer)
+	a, err := c.showGroup(ctx, name)
 	if err != nil {
 		return nil, err
 	}
-	return answer, nil
+	info := &GroupInfo{
+		Name: a.Name, ID: a.ID, Version: a.Version, IdleMs: a.IdleMs, Rules: groupRulesOf(a.Rules),
+		SessionsLeftOff: a.SessionsLeftOff, CursorsLeftOff: a.CursorsLeftOff,
+	}
+	for _, x := range a.Sessions {
+		info.Sessions = append(info.Sessions, SessionInfo(x))
+	}
+	for _, x := range a.Cursors {
+		info.Cursors = append(info.Cursors, CursorInfo(x))
+	}
+	return info, nil
+}
+
+func (c *Client) showGroup(ctx context.Context, name string) (*protocol.ShowGroupAnswer, error) {
+	answer := new(protocol.ShowGroupAnswer)
+	return answer, c.admin(ctx, protocol.OpShowGroup, protocol.CheckName("group", name), &protocol.NameRequest{Name: name}, answer)
 }
 
 // hiddenGroups returns, by topic name, the number of groups that read the topic and that the user has no right to see.
@@ -157,58 +126,6 @@ func (c *Client) hiddenGroups(ctx context.Context) (map[string]int, error) {
 		hidden[x.Topic] = int(x.Groups)
 	}
 	return hidden, nil
-}
-
-// QueueState describes an assigned group's progress in one queue, and the queue's owner.
-type QueueState struct {
-	Queue     int
-	Begin     uint64        // offset of the first stored message
-	Committed uint64        // offset of the first message that is not committed
-	End       uint64        // offset that the next message will get
-	Owner     uint64        // session id; 0 if the queue has no owner
-	Claim     uint64        // the owner's claim; see OwnedQueue
-	Move      time.Duration // time left to hand the queue over; 0 if it is not moving
-}
-
-// Backlog returns the number of offsets between the committed offset and the end of the queue.
-func (q *QueueState) Backlog() uint64 { return q.End - min(max(q.Committed, q.Begin), q.End) }
-
-// QueueMember is a session that has joined a topic in an assigned group.
-type QueueMember struct {
-	SessionID  uint64
-	Queues     int // number of queues that it owns
-	ConsumerID string
-	ClientInfo string
-}
-
-// GroupOffsets is the result of Client.GroupOffsets.
-type GroupOffsets struct {
-	GroupVersion uint64
-	Queues       []QueueState  // sorted by queue number
-	Members      []QueueMember // sorted by session
-}
-
-// GroupOffsets returns an assigned group's progress in each queue of a topic, and the owners of the queues.
-//
-// Errors: ErrGroupMode if the group is not assigned; ErrTopicNotFound; ErrGroupNotFound.
-func (c *Client) GroupOffsets(ctx context.Context, group, topic string) (*GroupOffsets, error) {
-	request := protocol.QueryOffsetRequest{Group: group, Topic: topic}
-	var a protocol.QueryOffsetAnswer
-	if err := c.admin(ctx, protocol.OpQueryOffset, request.Validate(), &request, &a); err != nil {
-		return nil, err
-	}
-	g := &GroupOffsets{GroupVersion: a.GroupVersion, Queues: make([]QueueState, len(a.Queues)), Members: make([]QueueMember, len(a.Members))}
-	for i := range a.Queues {
-		q := &a.Queues[i]
-		g.Queues[i] = QueueState{
-			Queue: i, Begin: q.Begin, Committed: q.Committed, End: q.End, Owner: q.Session, Claim: q.Claim, Move: milliseconds(q.MoveMs),
-		}
-	}
-	for i := range a.Members {
-		m := &a.Members[i]
-		g.Members[i] = QueueMember{SessionID: m.Session, Queues: int(m.Queues), ConsumerID: m.ConsumerID, ClientInfo: m.ClientInfo}
-	}
-	return g, nil
 }
 
 // SessionStatus describes a live session.
@@ -235,10 +152,10 @@ type SessionStatus struct {
 // Errors: ErrGroupNotFound.
 func (c *Client) Sessions(ctx context.Context, group string) iter.Seq2[*SessionStatus, error] {
 	return func(yield func(*SessionStatus, error) bool) {
-		groups := []GroupSummary{{Name: group, Sessions: 1}}
+		groups := []protocol.GroupSummary{{Name: group, Sessions: 1}}
 		if group == "" {
 			var err error
-			if groups, err = c.ListGroups(ctx); err != nil {
+			if groups, err = c.listGroups(ctx); err != nil {
 				yield(nil, err)
 				return
 			}
@@ -251,6 +168,12 @@ func (c *Client) Sessions(ctx context.Context, group string) iter.Seq2[*SessionS
 	}
 }
 
+func (c *Client) listGroups(ctx context.Context) ([]protocol.GroupSummary, error) {
+	var answer protocol.ListGroupsAnswer
+	err := c.admin(ctx, protocol.OpListGroups, nil, nil, &answer)
+	return answer.Groups, err
+}
+
 // sessionsOf yields the sessions of one group, and reports whether to continue. If mayBeGone is set, a missing group is
 // not an error.
 func (c *Client) sessionsOf(ctx context.Context, group string, mayBeGone bool, yield func(*SessionStatus, error) bool) (goOn bool) {
@@ -258,7 +181,7 @@ func (c *Client) sessionsOf(ctx context.Context, group string, mayBeGone bool, y
 	for {
 		var a protocol.ListSessionsAnswer
 		if err := c.admin(ctx, protocol.OpListSessions, request.Validate(), &request, &a); err != nil {
-			if e, ok := err.(*StatusError); ok && mayBeGone && e.Status == protocol.GroupNotFound {
+			if e, ok := err.(*StatusError); ok && mayBeGone && e.Status == StatusGroupNotFound {
 				return true
 			}
 			yield(nil, err)
@@ -286,26 +209,4 @@ func (c *Client) sessionsOf(ctx context.Context, group string, mayBeGone bool, y
 			return true
 		}
 	}
-}
-
-// FencedSession is a session that FenceSession has ended.
-type FencedSession struct {
-	Group      string
-	ConsumerID string
-	Leases     int // number of leases that it held
-}
-
-// FenceSession ends a session, as a newer registration of its consumer id would. The broker releases its leases and
-// refuses its acks, and its consumer stops with ErrSessionFenced. If group is not empty, the session must belong to
-// that group.
-//
-// Errors: ErrSessionNotFound or ErrSessionFenced if the session has already ended; ErrGroupNotFound; ErrOutcomeUnknown
-// if the answer was lost.
-func (c *Client) FenceSession(ctx context.Context, group string, id uint64) (*FencedSession, error) {
-	request := protocol.FenceSessionRequest{Group: group, Session: id}
-	var a protocol.FenceSessionAnswer
-	if err := c.admin(ctx, protocol.OpFenceSession, request.Validate(), &request, &a); err != nil {
-		return nil, err
-	}
-	return &FencedSession{a.Group, a.ConsumerID, int(a.Leases)}, nil
 }

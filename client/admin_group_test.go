@@ -14,7 +14,7 @@ func TestGroupOptions(t *testing.T) {
 		c, p := b.client(Options{})
 		ctx := t.Context()
 		var group protocol.GroupRequest
-		call := func(op protocol.Opcode, f func() error, want GroupRules) {
+		call := func(op protocol.Opcode, f func() error, want protocol.GroupRules) {
 			t.Helper()
 			wait := going(f)
 			p.answer(p.expect(op, &group), protocol.OK, nil)
@@ -28,19 +28,19 @@ func TestGroupOptions(t *testing.T) {
 				Invisible: time.Minute, MaxInvisible: time.Hour, MaxRenewals: 5, MaxTotal: 2 * time.Hour, Heartbeat: time.Second, SessionTimeout: 3 * time.Second,
 				BackOff: BackOffFixed, BackOffMin: 1500 * time.Millisecond, BackOffMax: 2 * time.Second, MaxInFlight: 7, Hold: 24 * time.Hour,
 			})
-		}, GroupRules{
+		}, protocol.GroupRules{
 			InvisibleMs: 60_000, MaxInvisibleMs: 3_600_000, MaxRenewals: 5, MaxTotalMs: 7_200_000, HeartbeatMs: 1000, SessionTimeoutMs: 3000,
-			BackOff: BackOffFixed, BackOffMinMs: 1500, BackOffMaxMs: 2000, MaxInFlight: 7, HoldMs: 86_400_000,
+			BackOff: protocol.BackOffFixed, BackOffMinMs: 1500, BackOffMaxMs: 2000, MaxInFlight: 7, HoldMs: 86_400_000,
 		})
 		call(protocol.OpUpdateGroup, func() error {
 			return c.UpdateGroupWith(ctx, "g", GroupOptions{MaxRenewals: -1, MaxTotal: -1, Hold: -1})
-		}, GroupRules{MaxRenewals: protocol.UnlimitedRenewals, MaxTotalMs: protocol.UnlimitedTotal, HoldMs: protocol.HoldForever})
+		}, protocol.GroupRules{MaxRenewals: protocol.UnlimitedRenewals, MaxTotalMs: protocol.UnlimitedTotal, HoldMs: protocol.HoldForever})
 		call(protocol.OpUpdateGroup, func() error { return c.UpdateGroupWith(ctx, "g", GroupOptions{MaxRenewals: UnlimitedRenewals}) },
-			GroupRules{MaxRenewals: protocol.UnlimitedRenewals})
+			protocol.GroupRules{MaxRenewals: protocol.UnlimitedRenewals})
 		call(protocol.OpCreateGroup, func() error {
 			return c.CreateGroupWith(ctx, "g", GroupOptions{MaxFailures: 7, MaxExpiries: 8, MaxSessionLosses: 9, DeadFor: -1})
-		}, GroupRules{MaxFailures: 7, MaxExpiries: 8, MaxSessionLosses: 9, DeadForMs: protocol.HoldForever})
-		call(protocol.OpUpdateGroup, func() error { return c.UpdateGroupWith(ctx, "g", GroupOptions{MaxFailures: -1}) }, GroupRules{MaxFailures: 255})
+		}, protocol.GroupRules{MaxFailures: 7, MaxExpiries: 8, MaxSessionLosses: 9, DeadForMs: protocol.HoldForever})
+		call(protocol.OpUpdateGroup, func() error { return c.UpdateGroupWith(ctx, "g", GroupOptions{MaxFailures: -1}) }, protocol.GroupRules{MaxFailures: 255})
 		jobs := protocol.Profiles[0].Rules
 		jobs.MaxFailures, jobs.HoldMs = 7, 3_600_000
 		call(protocol.OpUpdateGroup, func() error {
@@ -100,30 +100,8 @@ func TestEveryGroupOptionIsARule(t *testing.T) {
 		default:
 			v.SetInt(7)
 		}
-		if r, err := o.rules(protocol.OpCreateGroup); err != nil || r == (GroupRules{}) {
+		if r, err := o.rules(protocol.OpCreateGroup); err != nil || r == (protocol.GroupRules{}) {
 			t.Errorf("%s gives %+v, %v", options.Field(i).Name, r, err)
 		}
 	}
-}
-
-func TestPauseGroup(t *testing.T) {
-	bubble(t, func(t *testing.T, b *fakeBroker) {
-		c, p := b.client(Options{})
-		for want, f := range map[uint64]func() error{
-			protocol.PauseForever: func() error { return c.PauseGroup(t.Context(), "g", 0) },
-			1500:                  func() error { return c.PauseGroup(t.Context(), "g", 1500*time.Millisecond) },
-			protocol.EndPause:     func() error { return c.ResumeGroup(t.Context(), "g") },
-		} {
-			wait := going(f)
-			var asked protocol.GroupRequest
-			p.answer(p.expect(protocol.OpUpdateGroup, &asked), protocol.OK, nil)
-			ok(t, wait())
-			if asked.Name != "g" || asked.Rules != (GroupRules{PauseMs: want}) {
-				t.Errorf("asked %+v", asked)
-			}
-		}
-		for _, length := range []time.Duration{-time.Second, time.Microsecond} {
-			wantErr(t, c.PauseGroup(t.Context(), "g", length), ErrInvalid)
-		}
-	})
 }

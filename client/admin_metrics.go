@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/leasemq/leasemq/client/internal/answers"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -57,7 +58,7 @@ type Backlog struct {
 	// because its attempts keep failing on a nearly full disk.
 	AtDiskLimit bool
 
-	// Assigned reports whether each queue belongs to one consumer. Client.GroupOffsets returns the owners.
+	// Assigned reports whether each queue belongs to one consumer. admin.GroupOffsets returns the owners.
 	Assigned bool
 
 	// Filtered reports whether the group has a tag filter. If so, Ready, Open and Delayed are upper bounds, because
@@ -74,7 +75,7 @@ type Backlog struct {
 	KeptWhy string
 
 	// Paused reports whether the group is paused. PauseLeft is the remaining time, or 0 if the pause lasts until
-	// Client.ResumeGroup.
+	// admin.ResumeGroup.
 	Paused    bool
 	PauseLeft time.Duration
 }
@@ -156,102 +157,6 @@ func (c *Client) Backlog(ctx context.Context, f BacklogFilter) ([]Backlog, error
 	return list, nil
 }
 
-// GroupMeasures are the broker's measurements of a group since the broker started. Counts are of messages or leases,
-// unless stated otherwise.
-type GroupMeasures struct {
-	Since time.Duration // time since the broker started
-
-	Work      Times  // from the delivery of a message to its ack
-	AckedLate uint64 // acks after more than 80% of a lease that was never renewed
-
-	Failures uint64 // attempts that failed or were rejected
-	DeadMade uint64 // messages that became dead letters
-
-	Expired      uint64 // leases that expired
-	ExpiredAlive uint64 // leases that expired while their session was alive
-
-	Redelivered Redelivered
-
-	Renewals        uint64 // successful renewals
-	RenewalsRefused uint64
-	RenewalsUsedUp  uint64 // renewals that the group's rules refused
-
-	SessionsExpired uint64 // sessions that timed out
-	// HeartbeatsLate measures how much later than their interval heartbeats arrived, which reveals pauses of the
-	// process or the network. The first heartbeat of each session is not counted.
-	HeartbeatsLate Times
-	// HeartbeatsNearEnd counts heartbeats that arrived after more than 80% of the session timeout.
-	HeartbeatsNearEnd uint64
-}
-
-// Redelivered counts redeliveries by how the previous lease ended.
-type Redelivered struct {
-	Expired     uint64 // the lease expired
-	SessionLost uint64
-	Failed      uint64
-	Postponed   uint64
-	Released    uint64 // the holder released it
-	Unseen      uint64 // the holder released it before starting
-	Other       uint64
-}
-
-// Times is a histogram of durations.
-type Times struct {
-	Count   uint64
-	Sum     time.Duration
-	Longest time.Duration
-	Classes []TimeClass // in ascending order, without empty buckets
-}
-
-// TimeClass is a histogram bucket. It counts the durations that are above the previous bucket and at most Most.
-type TimeClass struct {
-	Most  time.Duration
-	Count uint64
-}
-
-// Quantile returns the q-quantile, such as P99 for 0.99. The result is at most 3% too high. It is 0 if the histogram is
-// empty.
-func (t *Times) Quantile(q float64) time.Duration {
-	rank, n := uint64(math.Ceil(q*float64(t.Count))), uint64(0)
-	for _, c := range t.Classes {
-		if n += c.Count; n >= rank {
-			return min(c.Most, t.Longest)
-		}
-	}
-	return t.Longest
-}
-
-func timesOf(count, sumMs, maxMs uint64, classes []protocol.TimeClass) Times {
-	t := Times{Count: count, Sum: durationOf(sumMs), Longest: durationOf(maxMs)}
-	for _, x := range classes {
-		t.Classes = append(t.Classes, TimeClass{durationOf(x.MostMs), x.Count})
-	}
-	return t
-}
-
-func durationOf(ms uint64) time.Duration {
-	return time.Duration(min(ms, math.MaxInt64/uint64(time.Millisecond))) * time.Millisecond
-}
-
-// MeasureGroup returns a group's job times, attempt outcomes and heartbeat delays since the broker started.
-//
-// Errors: ErrGroupNotFound.
-func (c *Client) MeasureGroup(ctx context.Context, group string) (*GroupMeasures, error) {
-	var a protocol.MeasureGroupAnswer
-	if err := c.admin(ctx, protocol.OpMeasureGroup, protocol.CheckName("group", group), &protocol.NameRequest{Name: group}, &a); err != nil {
-		return nil, err
-	}
-	return &GroupMeasures{
-		Since: durationOf(a.SinceMs), Work: timesOf(a.Acked, a.WorkMs, a.WorkMaxMs, a.Work), AckedLate: a.AckedLate,
-		Failures: a.Failures, DeadMade: a.DeadMade, Expired: a.Expired, ExpiredAlive: a.AliveStill,
-		Redelivered: Redelivered{
-			a.RedeliveredExpired, a.RedeliveredLost, a.RedeliveredFailed, a.RedeliveredPostponed, a.RedeliveredReleased, a.RedeliveredUnseen, a.RedeliveredOther,
-		},
-		Renewals: a.Renewals, RenewalsRefused: a.RenewalsRefused, RenewalsUsedUp: a.RenewalsUsedUp, SessionsExpired: a.SessionsExpired,
-		HeartbeatsLate: timesOf(a.Heartbeats, a.BeatLateMs, a.BeatLateMaxMs, a.BeatLate), HeartbeatsNearEnd: a.BeatsNearEnd,
-	}, nil
-}
-
 // FailedAttempts counts a group's unsuccessful attempts: the handler failed or rejected the message, the lease expired,
 // the session was lost, or the broker released the lease of a stalled consumer.
 type FailedAttempts struct {
@@ -324,8 +229,8 @@ func (c *Client) Timeline(ctx context.Context, q TimelineQuery) ([][]TimelinePoi
 	for _, p := range a.Points {
 		if int(p.Series) < len(series) {
 			series[p.Series] = append(series[p.Series], TimelinePoint{
-				Age: durationOf(uint64(p.AgeMs)), Backlog: p.Backlog, Retrying: p.Retrying, Wait: durationOf(p.WaitMs),
-				Interval: durationOf(uint64(p.IntervalMs)), Done: p.Done, Failed: p.Failed,
+				Age: answers.Duration(uint64(p.AgeMs)), Backlog: p.Backlog, Retrying: p.Retrying, Wait: answers.Duration(p.WaitMs),
+				Interval: answers.Duration(uint64(p.IntervalMs)), Done: p.Done, Failed: p.Failed,
 			})
 		}
 	}
@@ -433,7 +338,7 @@ func (c *Client) Tasks(ctx context.Context, q TaskQuery) (*TaskList, error) {
 		info := taskInfoOf(&a.Rows[i])
 		if i < len(a.Attempts) {
 			x := a.Attempts[i]
-			info.Attempt = TaskTimes{x.Runs, durationOf(x.P50Ms), durationOf(x.P99Ms)}
+			info.Attempt = TaskTimes{x.Runs, answers.Duration(x.P50Ms), answers.Duration(x.P99Ms)}
 		}
 		list.Tasks = append(list.Tasks, info)
 	}
@@ -443,7 +348,7 @@ func (c *Client) Tasks(ctx context.Context, q TaskQuery) (*TaskList, error) {
 		}
 	}
 	for _, x := range a.Jobs {
-		list.Done = append(list.Done, DoneJob{x.MessageID, tickTime(x.DoneMs), durationOf(x.RanMs)})
+		list.Done = append(list.Done, DoneJob{x.MessageID, tickTime(x.DoneMs), answers.Duration(x.RanMs)})
 	}
 	return list, nil
 }
@@ -455,8 +360,8 @@ func taskInfoOf(x *protocol.TaskRow) TaskInfo {
 		Jobs:     TaskJobs{int(x.Ready), int(x.Blocked), int(x.Leased), int(x.Retrying), int(x.Suspended), int(x.Dead)},
 		LastHour: TaskAttempts{x.Done, x.Failed, x.Expired, x.Lost, x.Postponed, x.Died},
 		Minutes:  make([]TaskMinute, protocol.MaxTaskMinutes),
-		Run:      TaskTimes{x.Runs, durationOf(x.RunP50Ms), durationOf(x.RunP99Ms)},
-		Wait:     TaskTimes{x.Waits, durationOf(x.WaitP50Ms), durationOf(x.WaitP99Ms)},
+		Run:      TaskTimes{x.Runs, answers.Duration(x.RunP50Ms), answers.Duration(x.RunP99Ms)},
+		Wait:     TaskTimes{x.Waits, answers.Duration(x.WaitP50Ms), answers.Duration(x.WaitP99Ms)},
 
 		FailingSince: tickTime(x.FailingMs), FailedAt: tickTime(x.FailedMs), End: attemptEndOf(x.End), Error: x.Error,
 		PostponedAt: tickTime(x.PostponedMs), Reason: x.Reason, DoneAt: tickTime(x.DoneMs),

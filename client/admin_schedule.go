@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/leasemq/leasemq/client/internal/answers"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -122,7 +123,7 @@ func (s *Schedule) request() (*protocol.Schedule, error) {
 	}
 	x := codec.Message{
 		Tag: m.Tag, Key: m.Key, OrderKey: m.OrderKey, UniqueKey: m.UniqueKey,
-		Properties: m.allProperties(), Body: m.Body,
+		Properties: wireProperties(m.allProperties()), Body: m.Body,
 	}
 	r := &protocol.Schedule{
 		EveryMs: uint64(ceilMs(s.Every)), SkipIfOpen: s.SkipIfOpen, Name: s.Name, Topic: m.Topic, Cron: s.Cron,
@@ -147,48 +148,6 @@ func (c *Client) DeleteSchedule(ctx context.Context, name string) error {
 	return c.admin(ctx, protocol.OpDeleteSchedule, protocol.CheckName("schedule", name), &r, nil)
 }
 
-// PauseSchedule stops the ticks of a schedule until ResumeSchedule. The pause survives PutSchedule. The user needs the
-// right to manage the schedule's topic. The result is false if the schedule was already paused.
-//
-// Errors: ErrScheduleNotFound; ErrOutcomeUnknown if the answer was lost, in which case the call can be repeated.
-func (c *Client) PauseSchedule(ctx context.Context, name string) (changed bool, err error) {
-	a, err := c.changeSchedule(ctx, protocol.PauseSchedule, name)
-	return a.Changed, err
-}
-
-// ResumeSchedule ends a pause. Ticks that fell into the pause are not sent. The result is false if the schedule was not
-// paused. Rights and errors are those of PauseSchedule.
-func (c *Client) ResumeSchedule(ctx context.Context, name string) (changed bool, err error) {
-	a, err := c.changeSchedule(ctx, protocol.ResumeSchedule, name)
-	return a.Changed, err
-}
-
-// ResetSchedule lets a schedule continue from now after the broker's clock was ahead by mistake. Ticks that were sent
-// too early are sent again when their time comes. The result is false if the schedule was not ahead of the clock. Rights
-// and errors are those of PauseSchedule.
-func (c *Client) ResetSchedule(ctx context.Context, name string) (changed bool, err error) {
-	a, err := c.changeSchedule(ctx, protocol.ResetSchedule, name)
-	return a.Changed, err
-}
-
-// RunSchedule sends the message of a schedule now, even if the schedule is paused or its previous job is open. The
-// message's Tick is the current time. The schedule's ticks and counts do not change, and SkipIfOpen ignores the job.
-// The user needs the right to manage the schedule's topic.
-//
-// Errors: ErrScheduleNotFound; ErrOutcomeUnknown if the answer was lost, in which case the message may have been sent.
-func (c *Client) RunSchedule(ctx context.Context, name string) (MessageID, error) {
-	a, err := c.changeSchedule(ctx, protocol.RunSchedule, name)
-	return a.MessageID, err
-}
-
-func (c *Client) changeSchedule(
-	ctx context.Context, change protocol.ScheduleChange, name string,
-) (a protocol.ChangeScheduleAnswer, err error) {
-	r := protocol.ChangeScheduleRequest{Change: change, Name: name}
-	err = c.admin(ctx, protocol.OpChangeSchedule, r.Validate(), &r, &a)
-	return a, err
-}
-
 // Schedules returns the schedules of a topic, or of all topics that the user may look at if topic is empty. They are
 // sorted by name.
 //
@@ -208,7 +167,7 @@ func (c *Client) Schedules(ctx context.Context, topic string) (list []ScheduleIn
 			if err != nil {
 				return nil, refused(protocol.OpListSchedules, err)
 			}
-			run := entryAt(a.Runs, i)
+			run := answers.EntryAt(a.Runs, i)
 			list = append(list, ScheduleInfo{
 				Schedule{x.Name, x.Cron, x.Zone, time.Duration(x.EveryMs) * time.Millisecond, x.SkipIfOpen, m},
 				tickTime(x.NextMs), tickTime(x.LastMs), x.Sent, x.Skipped, x.Missed, x.Problem, x.IsPaused(),
@@ -239,7 +198,7 @@ func scheduledMessage(topic string, payload []byte) (Message, error) {
 		err = errors.Join(err, m.Priority.UnmarshalText(name))
 	}
 	own := m.ownProperties()
-	for _, p := range x.Properties {
+	for _, p := range propertiesOf(x.Properties) {
 		if len(own) > 0 && p.Name == own[0].Name {
 			own = own[1:]
 		} else {

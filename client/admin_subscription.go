@@ -89,21 +89,6 @@ func (c *Client) Subscribe(ctx context.Context, group, topic string, o Subscribe
 	return a.Created, nil
 }
 
-// Subscriptions returns the sorted names of the topics that a group is bound to, by Subscribe or by a pop. The list
-// is empty if the user may not look at the group.
-//
-// Errors: ErrGroupNotFound.
-func (c *Client) Subscriptions(ctx context.Context, group string) (topics []string, err error) {
-	if err := protocol.CheckExistingName("group", group); err != nil { // an empty name would select all groups
-		return nil, invalid(protocol.OpListBacklog, "%v", err)
-	}
-	rows, err := c.Backlog(ctx, BacklogFilter{Group: group})
-	for i := range rows {
-		topics = append(topics, rows[i].Topic)
-	}
-	return topics, err
-}
-
 // FilterOptions configure Client.SetFilter.
 type FilterOptions struct {
 	Tags   []string // deliver only messages with one of these tags (at most 16); empty means all messages
@@ -254,12 +239,19 @@ func (c *Client) topicsOf(ctx context.Context, group, topic string) (list []stri
 	if topic != "" {
 		return []string{topic}, nil
 	}
-	if list, err = c.Subscriptions(ctx, group); err != nil {
+	if err := protocol.CheckExistingName("group", group); err != nil { // an empty name would select all groups
+		return nil, refused(protocol.OpResetGroup, err)
+	}
+	rows, err := c.Backlog(ctx, BacklogFilter{Group: group})
+	if err != nil {
 		return nil, err
+	}
+	for i := range rows {
+		list = append(list, rows[i].Topic)
 	}
 	if len(list) == 0 {
 		return nil, &StatusError{
-			Op: protocol.OpResetGroup, Status: protocol.TopicNotFound,
+			Op: Op(protocol.OpResetGroup), Status: StatusTopicNotFound,
 			Message: "the group " + group + " reads no topic, or none that this user may look at; name a topic to bind it to",
 		}
 	}

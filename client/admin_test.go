@@ -1,8 +1,8 @@
 package client
 
 import (
-	"context"
-	"strings"
+	"reflect"
+	"slices"
 	"testing"
 	"time"
 
@@ -24,16 +24,13 @@ func TestAdminCalls(t *testing.T) {
 		var update protocol.UpdateTopicRequest
 		call(protocol.OpUpdateTopic, &update, nil, func() error { return c.UpdateTopicWith(ctx, "%DLQ%g", TopicOptions{Queues: 8}) })
 		var name protocol.NameRequest
-		call(protocol.OpDeleteTopic, &name, nil, func() error { return c.DeleteTopic(ctx, "t") })
 		var group protocol.GroupRequest
 		call(protocol.OpCreateGroup, &group, nil, func() error { return c.CreateGroupWith(ctx, "g", GroupOptions{MaxRenewals: 5}) })
-		call(protocol.OpPurgeTopic, &name, nil, func() error { return c.PurgeTopic(ctx, "p") })
-		if name.Name != "p" || create.UniqueKeyMs != 0 || update.UniqueKeyMs != 0 {
-			t.Errorf("got %+v, %+v, %+v", name, create, update)
+		if create.UniqueKeyMs != 0 || update.UniqueKeyMs != 0 {
+			t.Errorf("got %+v, %+v", create, update)
 		}
-		call(protocol.OpDeleteTopic, &name, nil, func() error { return c.DeleteTopic(ctx, "t") })
-		if create.Queues != 4 || update.Name != "%DLQ%g" || name.Name != "t" || group.Name != "g" || group.Rules.MaxRenewals != 5 {
-			t.Errorf("got %+v, %+v, %+v, %+v", create, update, name, group)
+		if create.Queues != 4 || update.Name != "%DLQ%g" || group.Name != "g" || group.Rules.MaxRenewals != 5 {
+			t.Errorf("got %+v, %+v, %+v", create, update, group)
 		}
 		call(protocol.OpCreateTopic, &create, nil, func() error {
 			return c.CreateTopicWith(ctx, "u", TopicOptions{Queues: 2, UniqueKeyFor: time.Hour})
@@ -46,54 +43,52 @@ func TestAdminCalls(t *testing.T) {
 			t.Errorf("got %+v, %+v", create, update)
 		}
 		call(protocol.OpUpdateGroup, &group, nil, func() error { return c.UpdateGroupWith(ctx, "g", GroupOptions{MaxExpiries: 2}) })
-		call(protocol.OpDeleteGroup, &name, nil, func() error { return c.DeleteGroup(ctx, "g") })
-		call(protocol.OpListTopics, nil, &protocol.ListTopicsAnswer{Topics: []TopicInfo{{Name: "t"}}}, func() error {
+		call(protocol.OpListTopics, nil, &protocol.ListTopicsAnswer{Topics: []protocol.TopicInfo{{Name: "t"}}}, func() error {
 			topics, err := c.ListTopics(ctx)
 			if len(topics) != 1 || topics[0].Name != "t" {
 				t.Errorf("got %+v", topics)
 			}
 			return err
 		})
-		call(protocol.OpListGroups, nil, &protocol.ListGroupsAnswer{Groups: []GroupSummary{{Name: "g"}}}, func() error {
-			groups, err := c.ListGroups(ctx)
+		call(protocol.OpListGroups, nil, &protocol.ListGroupsAnswer{Groups: []protocol.GroupSummary{{Name: "g"}}}, func() error {
+			groups, err := c.listGroups(ctx)
 			if len(groups) != 1 || groups[0].Name != "g" {
 				t.Errorf("got %+v", groups)
 			}
 			return err
 		})
 		// An answer longer than the read buffer.
-		long := make([]Stat, 3000)
+		long := make([]protocol.Stat, 3000)
 		for i := range long {
-			long[i] = Stat{Name: "a.rather.long.name", Value: uint64(i)}
+			long[i] = protocol.Stat{Name: "a.rather.long.name", Value: uint64(i)}
 		}
 		call(protocol.OpStats, nil, &protocol.StatsAnswer{Stats: long}, func() error {
-			stats, err := c.Stats(ctx)
+			stats, err := c.stats(ctx)
 			if len(stats) != 3000 || stats[2999].Value != 2999 {
 				t.Errorf("%d figures", len(stats))
 			}
 			return err
 		})
-		call(protocol.OpShowGroup, &name, &GroupInfo{Name: "g", Version: 3}, func() error {
+		call(protocol.OpShowGroup, &name, &protocol.ShowGroupAnswer{Name: "g", Version: 3, Rules: protocol.GroupRules{BackOff: protocol.BackOffFixed, HoldMs: 7}}, func() error {
 			info, err := c.ShowGroup(ctx, "g")
-			if info.Version != 3 {
+			if info.Version != 3 || info.Rules != (GroupRules{BackOff: BackOffFixed, HoldMs: 7}) {
 				t.Errorf("got %+v", info)
 			}
 			return err
 		})
 		for _, err := range []error{c.CreateTopicWith(ctx, "a b", TopicOptions{Queues: 1}), c.CreateTopicWith(ctx, "t", TopicOptions{Queues: -1}), c.UpdateTopicWith(ctx, "t", TopicOptions{Queues: 70_000}),
 			c.UpdateTopicWith(ctx, "t", TopicOptions{Queues: -1}), c.UpdateTopicWith(ctx, "t", TopicOptions{}),
-			c.PurgeTopic(ctx, "a b"),
 			c.CreateTopicWith(ctx, "t", TopicOptions{Queues: 1, UniqueKeyFor: 31 * 24 * time.Hour}),
 			c.UpdateTopicWith(ctx, "t", TopicOptions{UniqueKeyFor: time.Microsecond}),
 			c.UpdateTopicWith(ctx, "t", TopicOptions{UniqueKeyFor: -time.Second}),
-			c.DeleteTopic(ctx, ""), c.CreateGroupWith(ctx, "%g", GroupOptions{}), c.DeleteGroup(ctx, "")} {
+			c.CreateGroupWith(ctx, "%g", GroupOptions{})} {
 			wantErr(t, err, ErrInvalid)
 		}
 		p.quiet()
 		wait := going(func() error { return c.CreateTopicWith(ctx, "t", TopicOptions{Queues: 1}) })
 		p.refuse(p.expect(protocol.OpCreateTopic, nil), protocol.TopicExists, "t")
 		var status *StatusError
-		if err := wait(); !asStatus(err, &status) || status.Status != protocol.TopicExists {
+		if err := wait(); !asStatus(err, &status) || status.Status != StatusTopicExists {
 			t.Errorf("got %v", err)
 		}
 	})
@@ -105,19 +100,11 @@ func asStatus(err error, e **StatusError) bool {
 	return ok
 }
 
-func TestAbandonedTransferNamesTheOldLeader(t *testing.T) {
-	bubble(t, func(t *testing.T, b *fakeBroker) {
-		c, p := b.client(Options{})
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		result := going(func() error { _, _, err := c.TransferLead(ctx, "b"); return err })
-		members := &protocol.ListMembersAnswer{Members: []protocol.Member{{Name: "a", Role: protocol.RoleLeader}}}
-		p.answer(p.expect(protocol.OpListMembers, nil), protocol.OK, members)
-		p.answer(p.expect(protocol.OpChangeCluster, nil), protocol.OK, nil)
-		p.answer(p.expect(protocol.OpListMembers, nil), protocol.OK, members)
-		err := result()
-		if wantErr(t, err, ErrOutcomeUnknown); !strings.Contains(err.Error(), `node "a" still led`) {
-			t.Errorf("got %v", err)
+func TestGroupRulesHasEveryStoredRule(t *testing.T) {
+	onlyInUpdates := []string{"Unordered", "Unassigned", "Unfair"}
+	for rule := range reflect.TypeFor[protocol.GroupRules]().Fields() {
+		if _, found := reflect.TypeFor[GroupRules]().FieldByName(rule.Name); found == slices.Contains(onlyInUpdates, rule.Name) {
+			t.Errorf("GroupRules has the field %s: %t", rule.Name, found)
 		}
-	})
+	}
 }

@@ -108,28 +108,16 @@ func (c *Client) putTopic(ctx context.Context, r *protocol.PutTopicRequest, o *T
 	return c.admin(ctx, protocol.OpPutTopic, r.Validate(), r, nil)
 }
 
-// PurgeTopic deletes all current messages of a topic and ends their leases. Running handlers are cancelled with
-// ErrCancelled. The offsets of the queues continue from where they were.
-func (c *Client) PurgeTopic(ctx context.Context, name string) error {
-	return c.admin(ctx, protocol.OpPurgeTopic, protocol.CheckExistingName("topic", name), &protocol.NameRequest{Name: name}, nil)
+// TopicInfo describes a topic in the result of Client.ListTopics. Client.Backlog reports delayed messages and the backlog
+// of each group.
+type TopicInfo struct {
+	Name        string
+	ID          uint32 // never reused, even after the topic is deleted
+	Queues      uint16
+	Messages    uint64 // messages in storage, including those that are done
+	Sent        uint64 // messages that were ever stored
+	UniqueKeyMs uint32 // how long the topic remembers a unique key
 }
-
-// DeleteTopic deletes a topic and its messages.
-func (c *Client) DeleteTopic(ctx context.Context, name string) error {
-	return c.admin(ctx, protocol.OpDeleteTopic, protocol.CheckExistingName("topic", name), &protocol.NameRequest{Name: name}, nil)
-}
-
-// TopicInfo describes a topic in the result of Client.ListTopics. It has these fields:
-//
-//	Name        string
-//	ID          uint32  never reused, even after the topic is deleted
-//	Queues      uint16
-//	Messages    uint64  messages in storage, including those that are done
-//	Sent        uint64  messages that were ever stored
-//	UniqueKeyMs uint32  how long the topic remembers a unique key
-//
-// Client.Backlog reports delayed messages and the backlog of each group.
-type TopicInfo = protocol.TopicInfo
 
 // ListTopics returns all topics, sorted by name.
 func (c *Client) ListTopics(ctx context.Context) ([]TopicInfo, error) {
@@ -137,7 +125,11 @@ func (c *Client) ListTopics(ctx context.Context) ([]TopicInfo, error) {
 	if err := c.admin(ctx, protocol.OpListTopics, nil, nil, &answer); err != nil {
 		return nil, err
 	}
-	return answer.Topics, nil
+	topics := make([]TopicInfo, len(answer.Topics))
+	for i, x := range answer.Topics {
+		topics[i] = TopicInfo(x)
+	}
+	return topics, nil
 }
 
 // TopicLimits holds the limits of a topic, and counts what they have deleted since the topic was created.

@@ -311,7 +311,7 @@ func (r *assignedRun) applyShare(s *Session, share *Share, asked uint64) (leave 
 		if _, again := own[q.own.Queue]; again {
 			why = "the queue has a new claim, for example after a group reset or a topic purge"
 		}
-		q.lose(&StatusError{Op: protocol.OpJoinTopic, Status: protocol.NotOwner, Message: why})
+		q.lose(&StatusError{Op: Op(protocol.OpJoinTopic), Status: StatusNotOwner, Message: why})
 	}
 	for _, q := range taken {
 		q.start()

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -163,7 +164,7 @@ func TestAssignedQueuesOfAConsumerThatEnds(t *testing.T) {
 				}
 				time.Sleep(10 * time.Second)
 				members := func() (most, owned int) {
-					g, err := clients[0].GroupOffsets(t.Context(), "group", "jobs")
+					g, err := admin.GroupOffsets(t.Context(), clients[0], "group", "jobs")
 					if err != nil {
 						t.Fatal(err)
 					}
@@ -195,7 +196,7 @@ func TestAssignedQueuesOfAConsumerThatEnds(t *testing.T) {
 				}
 				running[0].stop(t)
 				running[1].stop(t)
-				g, err := clients[0].GroupOffsets(t.Context(), "group", "jobs")
+				g, err := admin.GroupOffsets(t.Context(), clients[0], "group", "jobs")
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -337,9 +338,9 @@ func TestAssignedInTrouble(t *testing.T) {
 			chaos := &ledger{t: t, seed: seed, rnd: rand.New(rand.NewPCG(seed, 1))}
 			l := newQueueLedger(t)
 			l.slowest = 5 * time.Second
-			admin, _ := h.process()
-			defer admin.Close()
-			h.fill(admin, n)
+			operator, _ := h.process()
+			defer operator.Close()
+			h.fill(operator, n)
 			var lines []*line
 			var all sync.WaitGroup
 			ctx, stop := context.WithCancel(context.Background())
@@ -371,7 +372,7 @@ func TestAssignedInTrouble(t *testing.T) {
 			time.Sleep(time.Minute) // sessions end that could not leave, and clients connect again
 			stop()
 			all.Wait()
-			g, err := admin.GroupOffsets(t.Context(), "group", "jobs")
+			g, err := admin.GroupOffsets(t.Context(), operator, "group", "jobs")
 			if err != nil {
 				t.Fatal(err)
 			}

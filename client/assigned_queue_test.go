@@ -183,7 +183,7 @@ func TestAssignedNotOwner(t *testing.T) {
 				at := time.Now()
 				cause := within(h.ended)
 				wantErr(t, cause, ErrLeaseLost, ErrNotOwner)
-				if e, _ := errors.AsType[*StatusError](cause); e == nil || e.Reason != protocol.ReasonReset {
+				if e, _ := errors.AsType[*StatusError](cause); e == nil || e.Reason != ReasonReset {
 					t.Errorf("cause %v", cause)
 				}
 				if got := time.Since(at); got != 0 {

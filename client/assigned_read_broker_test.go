@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 )
 
@@ -96,7 +97,9 @@ func (p *prefetcher) wantEachOnce(t *testing.T, skipped ...uint64) {
 }
 
 func TestStoppingCommandsReachPrefetchedMessages(t *testing.T) {
-	pause := func(ctx context.Context, p *prefetcher) error { return p.admin.PauseGroup(ctx, "group", 5*time.Second) }
+	pause := func(ctx context.Context, p *prefetcher) error {
+		return admin.PauseGroup(ctx, p.admin, "group", 5*time.Second)
+	}
 	for name, stop := range map[string]func(context.Context, *prefetcher) error{
 		"pause": pause,
 		"drain": func(ctx context.Context, p *prefetcher) error {
@@ -136,12 +139,12 @@ func TestPauseHoldsTheRetryOfAnAssignedMessage(t *testing.T) {
 		return nil
 	}
 	withPrefetcher(t, fail, func(t *testing.T, p *prefetcher) {
-		must(t, p.admin.PauseGroup(t.Context(), "group", 0))
+		must(t, admin.PauseGroup(t.Context(), p.admin, "group", 0))
 		time.Sleep(time.Minute)
 		if got := p.starts(); len(got) != 1 {
 			t.Errorf("%d starts, want only the one before the pause", len(got))
 		}
-		must(t, p.admin.ResumeGroup(t.Context(), "group"))
+		must(t, admin.ResumeGroup(t.Context(), p.admin, "group"))
 		time.Sleep(10 * time.Second)
 		if n := len(p.starts()); n != 2002 || !slices.Equal(attempts, []int{1, 2, 3}) {
 			t.Errorf("%d starts, attempts %v", n, attempts)
@@ -195,7 +198,7 @@ func TestNewFilterReachesPrefetchedMessages(t *testing.T) {
 
 func TestRemovingCommandsReachPrefetchedMessages(t *testing.T) {
 	for name, remove := range map[string]func(context.Context, *client.Client) error{
-		"purge": func(ctx context.Context, c *client.Client) error { return c.PurgeTopic(ctx, "jobs") },
+		"purge": func(ctx context.Context, c *client.Client) error { return admin.PurgeTopic(ctx, c, "jobs") },
 		"reset": func(ctx context.Context, c *client.Client) error {
 			_, err := c.ResetGroup(ctx, "group", client.Latest(), client.ResetOptions{})
 			return err

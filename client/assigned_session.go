@@ -197,7 +197,7 @@ func (s *Session) CommitOffsets(ctx context.Context, topic string, offsets []Que
 			what = "which is beyond the end,"
 		}
 		results[i].Err = &StatusError{
-			Op: protocol.OpCommitOffset, Status: from.Status, Reason: from.Reason,
+			Op: Op(protocol.OpCommitOffset), Status: Status(from.Status), Reason: Reason(from.Reason),
 			Message: fmt.Sprintf("queue %d of %s, offset %d, %s %d", offsets[i].Queue, topic, offsets[i].Offset, what, from.Offset),
 		}
 		if first == nil {

@@ -156,7 +156,7 @@ func TestPullRefused(t *testing.T) {
 		p.answer(p.expect(protocol.OpPull, nil), protocol.NotOwner, &protocol.ErrorBody{Reason: protocol.ReasonMoved})
 		err := wait()
 		wantErr(t, err, ErrNotOwner)
-		if e, _ := errors.AsType[*StatusError](err); e == nil || e.Reason != protocol.ReasonMoved {
+		if e, _ := errors.AsType[*StatusError](err); e == nil || e.Reason != ReasonMoved {
 			t.Errorf("got %v", err)
 		}
 		wait = going(func() error { _, err := s.Pull(t.Context(), PullOptions{Topic: "t"}); return err })
@@ -195,33 +195,6 @@ func TestCommitOffsets(t *testing.T) {
 		p.answer(p.expect(protocol.OpCommitOffset, nil), protocol.OK, &protocol.CommitOffsetAnswer{})
 		if wait() == nil {
 			t.Error("an answer with too few results was taken")
-		}
-	})
-}
-
-func TestGroupOffsets(t *testing.T) {
-	bubble(t, func(t *testing.T, b *fakeBroker) {
-		c, p := b.client(Options{})
-		var got *GroupOffsets
-		wait := going(func() (err error) { got, err = c.GroupOffsets(t.Context(), "g", "t"); return err })
-		var m protocol.QueryOffsetRequest
-		r := p.expect(protocol.OpQueryOffset, &m)
-		if m.Group != "g" || m.Topic != "t" {
-			t.Errorf("got %+v", m)
-		}
-		p.answer(r, protocol.OK, &protocol.QueryOffsetAnswer{
-			GroupVersion: 4,
-			Queues:       []protocol.QueueState{{Begin: 5, Committed: 2, End: 9}, {Committed: 3, End: 9, Session: 8, Claim: 11, MoveMs: 100}},
-			Members:      []protocol.QueueMember{{Session: 8, Queues: 1, ConsumerID: "me", ClientInfo: "info"}},
-		})
-		ok(t, wait())
-		if got.GroupVersion != 4 || !slices.Equal(got.Queues, []QueueState{
-			{Begin: 5, Committed: 2, End: 9}, {Queue: 1, Committed: 3, End: 9, Owner: 8, Claim: 11, Move: 100 * time.Millisecond},
-		}) || !slices.Equal(got.Members, []QueueMember{{SessionID: 8, Queues: 1, ConsumerID: "me", ClientInfo: "info"}}) {
-			t.Errorf("got %+v", got)
-		}
-		if got.Queues[0].Backlog() != 4 || got.Queues[1].Backlog() != 6 {
-			t.Errorf("backlogs of %d and %d", got.Queues[0].Backlog(), got.Queues[1].Backlog())
 		}
 	})
 }

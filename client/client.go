@@ -261,8 +261,8 @@ func (c *Client) live() []*Session {
 	return slices.Collect(maps.Values(c.sessions))
 }
 
-// Draining reports whether the broker has announced a graceful shutdown on the current connection.
-func (c *Client) Draining() bool { return c.link.draining.Load() }
+// isDraining reports whether the broker has announced a graceful shutdown on the current connection.
+func (c *Client) isDraining() bool { return c.link.draining.Load() }
 
 // sessionEnded handles the push SESSION_ENDED.
 func (c *Client) sessionEnded(p protocol.SessionEnded) {
@@ -272,9 +272,9 @@ func (c *Client) sessionEnded(p protocol.SessionEnded) {
 	if s == nil {
 		return
 	}
-	e := &StatusError{Op: protocol.OpSessionEnded, Status: protocol.SessionNotFound, Reason: p.Reason}
+	e := &StatusError{Op: Op(protocol.OpSessionEnded), Status: StatusSessionNotFound, Reason: Reason(p.Reason)}
 	if p.Reason == protocol.ReasonSessionFenced {
-		e.Status, e.Message = protocol.SessionFenced,
+		e.Status, e.Message = StatusSessionFenced,
 			"another process has registered the consumer id, or an operator has fenced the session"
 	}
 	s.end(e)

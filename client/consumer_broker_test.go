@@ -17,6 +17,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
@@ -474,7 +475,7 @@ func TestHeldHeartbeats(t *testing.T) {
 			select {
 			case cause = <-ended:
 			case <-time.After(time.Second):
-				if _, err := c.Stats(t.Context()); err != nil { // the connection is alive
+				if _, err := admin.Stats(t.Context(), c); err != nil { // the connection is alive
 					t.Fatal(err)
 				}
 			}

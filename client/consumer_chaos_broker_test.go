@@ -145,7 +145,7 @@ func TestConsumersInTrouble(t *testing.T) {
 			const n = 300
 			admin, _ := h.process()
 			defer admin.Close()
-			if err := plumbing.CreateGroup(t.Context(), admin, "group", client.GroupRules{
+			if err := plumbing.CreateGroup(t.Context(), admin, "group", protocol.GroupRules{
 				MaxFailures: 255, MaxExpiries: 255, MaxSessionLosses: 255, BackOff: protocol.BackOffFixed, BackOffMinMs: 1000,
 			}); err != nil {
 				t.Fatal(err)

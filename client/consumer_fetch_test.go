@@ -132,7 +132,7 @@ func TestShutdownReleasesTheMessagesOfBothPops(t *testing.T) {
 			var m protocol.ChangeInvisibleRequest
 			r := s.expect(changes, &m)
 			for _, e := range m.Entries {
-				if e.Cause == CauseUnseen {
+				if e.Cause == protocol.CauseUnseen {
 					released = append(released, name(e.Receipt))
 				}
 			}
@@ -247,7 +247,7 @@ func TestConsumerGivesBackWhatWaitsBehindALongJob(t *testing.T) {
 			t.Errorf("given back after %v", took)
 		}
 		for i, want := range []string{"c 1ms", "d 1ms"} {
-			if x := m[i]; name(x.Receipt) != want || x.Cause != CauseUnseen || x.InvisibleMs != 0 {
+			if x := m[i]; name(x.Receipt) != want || x.Cause != protocol.CauseUnseen || x.InvisibleMs != 0 {
 				t.Errorf("got %+v", x)
 			}
 		}
@@ -283,7 +283,7 @@ func TestOneWorkerGivesBackWhatComesBehind(t *testing.T) {
 		s.give("d 1ms") // to the pop that has come while the worker was quick; the worker is free
 		s.quiet(pops, acks)
 		s.p.settled(r, make([]protocol.SettleResult, 20)...)
-		if e := s.given(); name(e.Receipt) != "d 1ms" || e.Cause != CauseUnseen {
+		if e := s.given(); name(e.Receipt) != "d 1ms" || e.Cause != protocol.CauseUnseen {
 			t.Errorf("given back: %+v", e)
 		}
 		s.asked(20_000)

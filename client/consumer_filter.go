@@ -36,7 +36,7 @@ func (c *Client) checkFilter(ctx context.Context, group, topic string, tags []st
 		return err
 	case all > 0 && len(matched) == all && len(distinct) > all: // the broker refuses tags that omit one of the filter
 		outside := slices.DeleteFunc(slices.Clone(distinct), func(tag string) bool { return slices.Contains(matched, tag) })
-		return &StatusError{Status: protocol.FilterConflict, Op: protocol.OpPop, Message: fmt.Sprintf(
+		return &StatusError{Status: StatusFilterConflict, Op: Op(protocol.OpPop), Message: fmt.Sprintf(
 			"the filter of group %s lacks %q, so a pop would skip those messages for good: "+
 				"run leasemq group filter %[1]s --topic %[3]s --tag %s", group, outside, topic, strings.Join(distinct, ","))}
 	}
@@ -48,7 +48,7 @@ func (c *Client) checkFilter(ctx context.Context, group, topic string, tags []st
 func (k *Consumer) awaitFilter(ctx context.Context, log func(string, error)) error {
 	for first := true; ; first = false {
 		err := k.client.checkFilter(ctx, k.group, k.topic, k.opts.FilterTags)
-		if e, ok := errors.AsType[*StatusError](err); !ok || e.Status != protocol.FilterConflict {
+		if e, ok := errors.AsType[*StatusError](err); !ok || e.Status != StatusFilterConflict {
 			return err
 		}
 		if first {

@@ -10,7 +10,6 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 func TestAStartingConsumerWaitsUntilTheFilterHasItsTags(t *testing.T) {
@@ -81,7 +80,7 @@ func TestAFirstPopWithATagOutsideTheFilterSkipsNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, err = s.Pop(t.Context(), client.PopOptions{Topic: "orders", FilterTags: []string{"paid", "refund"}})
-		if e, ok := errors.AsType[*client.StatusError](err); !ok || e.Status != protocol.FilterConflict || !strings.Contains(e.Message, `["refund"]`) {
+		if e, ok := errors.AsType[*client.StatusError](err); !ok || e.Status != client.StatusFilterConflict || !strings.Contains(e.Message, `["refund"]`) {
 			t.Errorf("the pop gives %v", err)
 		}
 	})

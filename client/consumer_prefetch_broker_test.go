@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 // keyedFleet has consumers of one group with key rules, and records when they start the jobs of each key.
@@ -193,11 +194,11 @@ func TestOneKeyCostsOnePopPerJob(t *testing.T) {
 		k.send(jobs, "only")
 		r := k.addConsumer(1, true, lasting(100*time.Microsecond))
 		time.Sleep(5 * time.Second)
-		stats, err := k.admin.Stats(t.Context())
+		stats, err := admin.Stats(t.Context(), k.admin)
 		if err != nil {
 			t.Fatal(err)
 		}
-		pops := stats[slices.IndexFunc(stats, func(s client.Stat) bool { return s.Name == "requests_pop" })].Value
+		pops := stats[slices.IndexFunc(stats, func(s admin.Stat) bool { return s.Name == "requests_pop" })].Value
 		if started := len(k.startsOf("only")); started != jobs || pops > jobs+jobs/10 {
 			t.Errorf("%d jobs have started after %d pops", started, pops)
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // A job that takes longer than its lease can last is a failure each time, is tried again after the group's back-off,
@@ -19,20 +20,20 @@ import (
 func TestJobThatOutlivesItsLease(t *testing.T) {
 	for _, x := range []struct {
 		name        string
-		rules       client.GroupRules
+		rules       protocol.GroupRules
 		o           client.ConsumerOptions
 		takes       time.Duration // an attempt, at least
 		within      time.Duration // so long there are
 		least, most int           // attempts
 		rule        string
 	}{
-		{"max total", client.GroupRules{InvisibleMs: 500, MaxTotalMs: 1000}, client.ConsumerOptions{}, 800 * time.Millisecond, 9 * time.Second, 3, 5,
+		{"max total", protocol.GroupRules{InvisibleMs: 500, MaxTotalMs: 1000}, client.ConsumerOptions{}, 800 * time.Millisecond, 9 * time.Second, 3, 5,
 			"the group allows 1s in all (--max-total)"},
-		{"max total, as long as a lease", client.GroupRules{InvisibleMs: 3000, MaxTotalMs: 3000}, client.ConsumerOptions{}, 2400 * time.Millisecond, 15 * time.Second, 3, 4,
+		{"max total, as long as a lease", protocol.GroupRules{InvisibleMs: 3000, MaxTotalMs: 3000}, client.ConsumerOptions{}, 2400 * time.Millisecond, 15 * time.Second, 3, 4,
 			"the group allows 3s in all (--max-total)"},
-		{"max renewals", client.GroupRules{InvisibleMs: 1000, MaxInvisibleMs: 60_000}, client.ConsumerOptions{}, 80 * time.Second, 2 * time.Minute, 2, 2,
+		{"max renewals", protocol.GroupRules{InvisibleMs: 1000, MaxInvisibleMs: 60_000}, client.ConsumerOptions{}, 80 * time.Second, 2 * time.Minute, 2, 2,
 			"the group allows 3 renewals (--max-renewals)"},
-		{"no renewals", client.GroupRules{}, client.ConsumerOptions{NoRenewals: true}, 25 * time.Second, 2 * time.Minute, 4, 4,
+		{"no renewals", protocol.GroupRules{}, client.ConsumerOptions{NoRenewals: true}, 25 * time.Second, 2 * time.Minute, 4, 4,
 			"leases of 30s are not renewed (ConsumerOptions.NoRenewals)"},
 	} {
 		t.Run(x.name, func(t *testing.T) {
@@ -72,13 +73,13 @@ func TestJobThatOutlivesItsLease(t *testing.T) {
 func TestPrefetchIsNoLongerThanLeasesLast(t *testing.T) {
 	for _, x := range []struct {
 		name  string
-		rules client.GroupRules
+		rules protocol.GroupRules
 		o     client.ConsumerOptions
 	}{
-		{"max total", client.GroupRules{MaxTotalMs: 3000}, client.ConsumerOptions{}},
-		{"max total, with renewals", client.GroupRules{InvisibleMs: 500, MaxTotalMs: 3000}, client.ConsumerOptions{}},
-		{"max renewals", client.GroupRules{InvisibleMs: 1000, MaxInvisibleMs: 1000, MaxRenewals: 2}, client.ConsumerOptions{}},
-		{"no renewals", client.GroupRules{InvisibleMs: 3000}, client.ConsumerOptions{NoRenewals: true}},
+		{"max total", protocol.GroupRules{MaxTotalMs: 3000}, client.ConsumerOptions{}},
+		{"max total, with renewals", protocol.GroupRules{InvisibleMs: 500, MaxTotalMs: 3000}, client.ConsumerOptions{}},
+		{"max renewals", protocol.GroupRules{InvisibleMs: 1000, MaxInvisibleMs: 1000, MaxRenewals: 2}, client.ConsumerOptions{}},
+		{"no renewals", protocol.GroupRules{InvisibleMs: 3000}, client.ConsumerOptions{NoRenewals: true}},
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			inHouse(t, func(t *testing.T, h *house) {
@@ -117,7 +118,7 @@ func TestDeafHandlerThatOutlivesItsLease(t *testing.T) {
 	inHouse(t, func(t *testing.T, h *house) {
 		c, _ := h.process()
 		defer c.Close()
-		if err := plumbing.CreateGroup(t.Context(), c, "group", client.GroupRules{InvisibleMs: 500, MaxTotalMs: 1000}); err != nil {
+		if err := plumbing.CreateGroup(t.Context(), c, "group", protocol.GroupRules{InvisibleMs: 500, MaxTotalMs: 1000}); err != nil {
 			t.Fatal(err)
 		}
 		h.send(c, "jobs", 1)

@@ -36,7 +36,7 @@ func TestConsumerRenewals(t *testing.T) {
 		if got := time.Since(at); got != 6*time.Hour-cancelMargin {
 			t.Errorf("cancelled after %v", got)
 		}
-		if got := s.given(); got.Cause != CauseFailed || !strings.Contains(got.Reason, "the group allows 4 renewals (--max-renewals)") {
+		if got := s.given(); got.Cause != protocol.CauseFailed || !strings.Contains(got.Reason, "the group allows 4 renewals (--max-renewals)") {
 			t.Errorf("got %+v", got)
 		}
 		if got := s.stats(); got.Renewals != 4 || got.LeasesLost != 0 || got.Cancelled != 1 || got.Failed != 1 {
@@ -60,7 +60,7 @@ func TestConsumerRenewalsAreCapped(t *testing.T) {
 		if got := time.Since(at); got != 109*time.Second-cancelMargin {
 			t.Errorf("cancelled after %v", got)
 		}
-		if got := s.given(); got.Cause != CauseFailed || !strings.Contains(got.Reason, "the group allows 2m0s in all (--max-total)") {
+		if got := s.given(); got.Cause != protocol.CauseFailed || !strings.Contains(got.Reason, "the group allows 2m0s in all (--max-total)") {
 			t.Errorf("got %+v", got)
 		}
 		s.quiet(changes)
@@ -78,7 +78,7 @@ func TestConsumerNoRenewals(t *testing.T) {
 		if got := time.Since(at); got != 30*time.Second-cancelMargin {
 			t.Errorf("cancelled after %v", got)
 		}
-		if got := s.given(); got.Cause != CauseFailed || !strings.Contains(got.Reason, "leases of 30s are not renewed (ConsumerOptions.NoRenewals)") {
+		if got := s.given(); got.Cause != protocol.CauseFailed || !strings.Contains(got.Reason, "leases of 30s are not renewed (ConsumerOptions.NoRenewals)") {
 			t.Errorf("got %+v", got)
 		}
 		ok(t, s.toldOnce())
@@ -217,7 +217,7 @@ func TestConsumerStaleRenewal(t *testing.T) {
 			s.p.settled(r, protocol.SettleResult{Status: protocol.Stale, Reason: protocol.ReasonRegranted, Token: 99})
 			cause := within(h.ended)
 			var status *StatusError
-			if wantErr(t, cause, ErrLeaseLost); !errors.As(cause, &status) || status.Reason != protocol.ReasonRegranted {
+			if wantErr(t, cause, ErrLeaseLost); !errors.As(cause, &status) || status.Reason != ReasonRegranted {
 				t.Errorf("cause %v", cause)
 			}
 			if deaf {
@@ -242,7 +242,7 @@ func TestConsumerSettlesDuringARenewal(t *testing.T) {
 		s.give("a", "b")
 		first, second := within(h.begun), within(h.begun)
 		r, e := s.changed(2)
-		if time.Since(at) != 10*time.Second || e[0].Cause != CauseRenew {
+		if time.Since(at) != 10*time.Second || e[0].Cause != protocol.CauseRenew {
 			t.Errorf("got %+v", e)
 		}
 		_, _ = first, second
@@ -259,7 +259,7 @@ func TestConsumerSettlesDuringARenewal(t *testing.T) {
 			}
 		}
 		s.p.settled(r, results...)
-		if got := s.given(); got.Cause != CauseFailed || got.Ordinal != 2 || name(got.Receipt) == receipts[0] {
+		if got := s.given(); got.Cause != protocol.CauseFailed || got.Ordinal != 2 || name(got.Receipt) == receipts[0] {
 			t.Errorf("got %+v", got)
 		}
 		ok(t, s.toldOnce())
@@ -360,7 +360,7 @@ func TestConsumerProvesItsLeasesAfterARestart(t *testing.T) {
 			s.p.close()
 			s.reconnected()
 			r, m := s.changed(1)
-			if x := m[0]; x.Cause != CauseRenew || x.Ordinal != 1 || x.InvisibleMs > 29_000 || x.InvisibleMs < 28_000 {
+			if x := m[0]; x.Cause != protocol.CauseRenew || x.Ordinal != 1 || x.InvisibleMs > 29_000 || x.InvisibleMs < 28_000 {
 				t.Errorf("got %+v", x)
 			}
 			if taken {
@@ -401,7 +401,7 @@ func TestConsumerStallShortensTheLease(t *testing.T) {
 		wantErr(t, within(h.ended), ErrStalled)
 		s.quiet(changes) // it may return yet
 		r, m := s.changed(1)
-		if x := m[0]; x.Cause != CauseRenew || x.InvisibleMs != 30_000 || x.Ordinal != 2 {
+		if x := m[0]; x.Cause != protocol.CauseRenew || x.InvisibleMs != 30_000 || x.Ordinal != 2 {
 			t.Errorf("got %+v", x)
 		}
 		s.p.settled(r, renewed(30_000, 2))

@@ -7,16 +7,17 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 // The handler is cancelled at once. The next job of its key starts when it has returned, not when its lease would end.
 func TestRevokedJobFreesItsKeyWhenHandlerReturns(t *testing.T) {
 	for name, revoke := range map[string]func(context.Context, *client.Client, client.MessageID) error{
 		"purge": func(ctx context.Context, c *client.Client, _ client.MessageID) error {
-			return c.PurgeTopic(ctx, "jobs")
+			return admin.PurgeTopic(ctx, c, "jobs")
 		},
 		"release": func(ctx context.Context, c *client.Client, id client.MessageID) error {
-			_, err := c.ReleaseLease(ctx, "g", id, 0)
+			_, err := admin.ReleaseLease(ctx, c, "g", id, 0)
 			return err
 		},
 	} {

@@ -48,7 +48,7 @@ func TestConsumerSilentSession(t *testing.T) {
 		// consider it leased.
 		wantCause := map[string]Cause{"c": CauseUnseen, "a": CausePostponed}
 		for _, want := range []string{"c", "a"} {
-			if got := s.given(); got.Cause != wantCause[want] || got.InvisibleMs != 0 || name(got.Receipt) != want {
+			if got := s.given(); got.Cause != protocol.Cause(wantCause[want]) || got.InvisibleMs != 0 || name(got.Receipt) != want {
 				t.Errorf("got %+v, want %s", got, want)
 			}
 		}
@@ -141,7 +141,7 @@ func TestConsumerReclaims(t *testing.T) {
 				continue
 			}
 			var status *StatusError
-			if wantErr(t, x.err, ErrSessionLost, ErrStale); !errors.As(x.err, &status) || status.Reason != protocol.ReasonRegranted {
+			if wantErr(t, x.err, ErrSessionLost, ErrStale); !errors.As(x.err, &status) || status.Reason != ReasonRegranted {
 				t.Errorf("got %v", x.err)
 			}
 		}
@@ -169,7 +169,7 @@ func TestConsumerRenewsWhatItReclaimed(t *testing.T) {
 		s.p.settled(r, renewed(4*60_000, 2))
 		h.returns(errors.New("interrupted"))
 		got := s.given()
-		if got.Cause != CausePostponed || got.InvisibleMs != 0 || name(got.Receipt) != "new" || got.Ordinal != 2 {
+		if got.Cause != protocol.CausePostponed || got.InvisibleMs != 0 || name(got.Receipt) != "new" || got.Ordinal != 2 {
 			t.Errorf("got %+v", got)
 		}
 		ok(t, s.toldOnce())
@@ -282,7 +282,7 @@ func TestConsumerErrors(t *testing.T) {
 				}
 				s.p.answer(s.expect(leaves, nil), protocol.OK, nil)
 				var status *StatusError
-				if err := s.wait(); !errors.As(err, &status) || status.Status != x.status {
+				if err := s.wait(); !errors.As(err, &status) || protocol.Status(status.Status) != x.status {
 					t.Errorf("got %v", err)
 				}
 			})
@@ -292,7 +292,7 @@ func TestConsumerErrors(t *testing.T) {
 				s.p.refuse(s.expect(sessions, nil), x.status, "so")
 				if x.ends {
 					var status *StatusError
-					if err := s.wait(); !errors.As(err, &status) || status.Status != x.status {
+					if err := s.wait(); !errors.As(err, &status) || protocol.Status(status.Status) != x.status {
 						t.Errorf("got %v", err)
 					}
 					return

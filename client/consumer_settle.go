@@ -31,10 +31,10 @@ type settlement struct {
 	session   *Session
 	jobs      []*job
 	leases    []*Delivery
-	outcomes  []outcome       // only for releases
-	errs      []error         // the result for each job
-	maxDelays []time.Duration // for each job, the longest allowed delay, if the broker reported one
-	entries   []AckEntry      // only for acks
+	outcomes  []outcome           // only for releases
+	errs      []error             // the result for each job
+	maxDelays []time.Duration     // for each job, the longest allowed delay, if the broker reported one
+	entries   []protocol.AckEntry // only for acks
 	ack       PendingAck
 	took      time.Duration
 }
@@ -173,7 +173,7 @@ func (q *settler) take(next *settlement) (c *settlement, closed bool) {
 		j.queued, j.settling, j.sent = false, true, true
 		c.leases[i] = j.lease
 		if q == &q.r.acks {
-			c.entries = append(c.entries, AckEntry{Receipt: j.lease.Receipt, Duplicate: j.outcome.kind == OutcomeDuplicate})
+			c.entries = append(c.entries, protocol.AckEntry{Receipt: j.lease.Receipt, Duplicate: j.outcome.kind == OutcomeDuplicate})
 		} else {
 			c.outcomes = append(c.outcomes, j.outcome)
 		}
@@ -320,9 +320,9 @@ func shouldRetrySettle(err error, deadline time.Time) bool {
 		return errors.Is(err, context.DeadlineExceeded)
 	}
 	switch e.Status {
-	case protocol.StoreFailed:
+	case StatusStoreFailed:
 		return true
-	case protocol.StoreFull, protocol.Draining, protocol.LimitExceeded, protocol.Internal:
+	case StatusStoreFull, StatusDraining, StatusLimitExceeded, StatusInternal:
 		return time.Now().Before(deadline)
 	}
 	return false

@@ -28,7 +28,7 @@ func TestConsumerRefusedOutcome(t *testing.T) {
 		s.give("good")
 		s.acked(protocol.SettleResult{Status: protocol.Stale, Reason: protocol.ReasonRegranted, Token: 99})
 		var status *StatusError
-		if err := s.toldOnce(); !errors.As(err, &status) || status.Reason != protocol.ReasonRegranted {
+		if err := s.toldOnce(); !errors.As(err, &status) || status.Reason != ReasonRegranted {
 			t.Errorf("got %v", err)
 		}
 		s.give("bad")
@@ -152,7 +152,7 @@ func TestConsumerRepeatsAcks(t *testing.T) {
 		s.give("f")
 		r, _ := s.changed(1)
 		s.p.settled(r, protocol.SettleResult{Status: protocol.StoreFull})
-		if got := s.given(); got.Cause != CauseFailed || got.Ordinal != 1 {
+		if got := s.given(); got.Cause != protocol.CauseFailed || got.Ordinal != 1 {
 			t.Errorf("got %+v", got)
 		}
 		ok(t, s.toldOnce())
@@ -193,7 +193,7 @@ func TestConsumerStall(t *testing.T) {
 			t.Errorf("cancelled after %v", got)
 		}
 		got := s.given()
-		if got.Cause != CauseFailed || !strings.Contains(got.Reason, "page 9") {
+		if got.Cause != protocol.CauseFailed || !strings.Contains(got.Reason, "page 9") {
 			t.Errorf("got %+v", got)
 		}
 		if got := s.stats(); got.Stalled != 1 || got.Failed != 1 || got.Cancelled != 1 {
@@ -237,7 +237,7 @@ func TestConsumerBatches(t *testing.T) {
 		}
 		s.p.settled(r, protocol.SettleResult{}, protocol.SettleResult{})
 		r, e := s.changed(2)
-		if e[0].Cause != CauseFailed || e[0].Reason != "no" || e[1].Cause != CausePostponed || e[1].InvisibleMs != 60_000 {
+		if e[0].Cause != protocol.CauseFailed || e[0].Reason != "no" || e[1].Cause != protocol.CausePostponed || e[1].InvisibleMs != 60_000 {
 			t.Errorf("got %+v", e)
 		}
 		s.p.settled(r, protocol.SettleResult{}, protocol.SettleResult{})
@@ -248,7 +248,7 @@ func TestConsumerBatches(t *testing.T) {
 			results <- err
 			r, e = s.changed(2)
 			for i := range e {
-				if e[i].Cause != CauseFailed || e[i].Reason == "" {
+				if e[i].Cause != protocol.CauseFailed || e[i].Reason == "" {
 					t.Errorf("got %+v", e[i])
 				}
 			}
@@ -279,7 +279,7 @@ func TestConsumerBatchLosesALease(t *testing.T) {
 			t.Errorf("after %v", got)
 		}
 		r, e := s.changed(2)
-		if e[0].Cause != CauseFailed || e[1].Cause != CauseFailed {
+		if e[0].Cause != protocol.CauseFailed || e[1].Cause != protocol.CauseFailed {
 			t.Errorf("got %+v", e)
 		}
 		s.p.settled(r, protocol.SettleResult{Status: protocol.Stale, Reason: protocol.ReasonExpired}, protocol.SettleResult{})
@@ -361,7 +361,7 @@ func TestConsumerPostponesUnderNewRules(t *testing.T) {
 			t.Errorf("got %+v", m[0])
 		}
 		s.p.settled(r, protocol.SettleResult{Status: protocol.Invalid, BudgetMs: 60_000})
-		if got := s.given(); got.Cause != CausePostponed || got.InvisibleMs != 60_000 {
+		if got := s.given(); got.Cause != protocol.CausePostponed || got.InvisibleMs != 60_000 {
 			t.Errorf("got %+v", got)
 		}
 		ok(t, s.toldOnce())

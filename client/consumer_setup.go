@@ -53,7 +53,7 @@ func (k *Consumer) stateRules(ctx context.Context, o GroupOptions) error {
 	if !o.Ordered && !o.Fair {
 		return nil
 	}
-	request := protocol.GroupRequest{Name: k.group, Rules: GroupRules{Ordered: o.Ordered, Fair: o.Fair}}
+	request := protocol.GroupRequest{Name: k.group, Rules: protocol.GroupRules{Ordered: o.Ordered, Fair: o.Fair}}
 	return k.client.admin(ctx, protocol.OpStateRules, request.Validate(), &request, nil)
 }
 
@@ -131,7 +131,7 @@ func (r *consumerRun) createTopicWithPriorities(ctx context.Context) {
 	for r.k.lookForTopic(ctx) != nil {
 		err := r.k.client.CreateTopicWith(ctx, r.k.topic, TopicOptions{Queues: newTopicQueues, Priorities: true})
 		e, refused := errors.AsType[*StatusError](err)
-		final := []protocol.Status{protocol.TopicExists, protocol.NotAllowed, protocol.Invalid}
+		final := []Status{StatusTopicExists, StatusNotAllowed, StatusInvalid}
 		if err == nil || ctx.Err() != nil || endsRun(err) || refused && slices.Contains(final, e.Status) {
 			return
 		}
@@ -153,16 +153,16 @@ func (k *Consumer) reportNewTopic(ctx context.Context, log *slog.Logger) {
 // withHint adds advice to the error that ends a run: a similar topic or group name, or how to fix the group's mode.
 func (k *Consumer) withHint(ctx context.Context, err error) error {
 	e, ok := err.(*StatusError)
-	if ok && e.Status == protocol.GroupModeConflict {
+	if ok && e.Status == StatusGroupModeConflict {
 		return k.withGroupMode(e)
 	}
-	if !ok || e.Status != protocol.TopicNotFound && e.Status != protocol.GroupNotFound {
+	if !ok || e.Status != StatusTopicNotFound && e.Status != StatusGroupNotFound {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, topicLookupTimeout)
 	defer cancel()
 	hint := ""
-	if e.Status == protocol.TopicNotFound {
+	if e.Status == StatusTopicNotFound {
 		hint = k.topicHint(ctx)
 	} else {
 		hint = k.groupHint(ctx)
@@ -181,7 +181,7 @@ func (k *Consumer) withHint(ctx context.Context, err error) error {
 // group.
 func (k *Consumer) withGroupMode(e *StatusError) error {
 	hinted := *e
-	if e.Op == protocol.OpPop {
+	if protocol.Opcode(e.Op) == protocol.OpPop {
 		hinted.Message = fmt.Sprintf("the queues of the group are assigned to its consumers: use RunAssigned, or \"leasemq group update %s --assigned=false\" while it has no consumer", k.group)
 	} else {
 		hinted.Message = fmt.Sprintf("the group does not assign queues: use Run, or \"leasemq group update %s "+
@@ -202,7 +202,7 @@ func (k *Consumer) topicHint(ctx context.Context) string {
 
 // groupHint is like topicHint, for the group.
 func (k *Consumer) groupHint(ctx context.Context) string {
-	groups, _ := k.client.ListGroups(ctx)
+	groups, _ := k.client.listGroups(ctx)
 	names := make([]string, len(groups))
 	for i := range groups {
 		names[i] = groups[i].Name
@@ -237,7 +237,7 @@ func (r *consumerRun) checkOrder(ctx context.Context, s *Session, deliveries []*
 			r.checkGroupIsOrdered(ctx)
 		case !d.hasOrderKey && byKey && d.hasKey && !r.orderChecks.key:
 			r.orderChecks.key = true
-			r.warnIf(ctx, func(rules *GroupRules) bool { return rules.Ordered },
+			r.warnIf(ctx, func(rules *protocol.GroupRules) bool { return rules.Ordered },
 				"a message has a Key but no OrderKey, so the ordered group does not keep it in order",
 				"send it with an order key: Message.OrderKey in Go, order_key in Python, or leasemq send --order-key")
 		}
@@ -253,12 +253,12 @@ func (r *consumerRun) checkGroupIsOrdered(ctx context.Context) {
 	}
 	r.orderChecks.group = true
 	if r.opts.Fair {
-		r.warnIf(ctx, func(rules *GroupRules) bool { return !rules.Fair },
+		r.warnIf(ctx, func(rules *protocol.GroupRules) bool { return !rules.Fair },
 			"the group is not fair, so the backlog of one OrderKey can delay the others",
 			"run leasemq group update "+r.k.group+" --fair")
 		return
 	}
-	unordered := func(rules *GroupRules) bool {
+	unordered := func(rules *protocol.GroupRules) bool {
 		return !rules.Ordered && (r.opts.Ordered || !rules.Fair && rules.MaxPerKey == 0 && rules.MaxKeyRate == 0)
 	}
 	r.warnIf(ctx, unordered, "the group is not ordered, so messages with the same OrderKey can run out of order",
@@ -275,15 +275,15 @@ func (r *consumerRun) checkProfile(ctx context.Context) {
 	if _, checked := r.k.client.checkedProfiles.LoadOrStore(r.k.group, true); checked {
 		return
 	}
-	r.warnIf(ctx, func(rules *GroupRules) bool { return !rules.Assigned && hasOnlyDefaults(rules, profile) },
+	r.warnIf(ctx, func(rules *protocol.GroupRules) bool { return !rules.Assigned && hasOnlyDefaults(rules, profile) },
 		"the group was created without the profile "+profile.Name+", so a job that keeps failing is retried forever",
 		"run leasemq group update "+r.k.group+" --profile "+profile.Name+"; a worker's profile applies only to a group that it creates")
 }
 
 // hasOnlyDefaults reports whether each rule that profile would set has its default value. Applying the profile then
 // overrides no choice of an operator.
-func hasOnlyDefaults(rules *GroupRules, profile *protocol.Profile) bool {
-	defaults := GroupRules{}.WithDefaults()
+func hasOnlyDefaults(rules *protocol.GroupRules, profile *protocol.Profile) bool {
+	defaults := protocol.GroupRules{}.WithDefaults()
 	for i := range protocol.Rules {
 		if x := &protocol.Rules[i]; x.Get(&profile.Rules) != 0 && x.Get(rules) != x.Get(&defaults) {
 			return false
@@ -294,13 +294,13 @@ func hasOnlyDefaults(rules *GroupRules, profile *protocol.Profile) bool {
 
 // warnIf logs a warning if the rules of the group confirm a mistake. It asks the broker in the background, because the
 // rules may have changed since the session last heard of them.
-func (r *consumerRun) warnIf(ctx context.Context, mistaken func(*GroupRules) bool, what, hint string) {
+func (r *consumerRun) warnIf(ctx context.Context, mistaken func(*protocol.GroupRules) bool, what, hint string) {
 	r.logWriters.Go(func() {
 		ctx, stop := outlast(ctx, outcomeGrace) // a short run is warned, too
 		defer stop()
 		ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 		defer cancel()
-		switch g, err := r.k.client.ShowGroup(ctx, r.k.group); {
+		switch g, err := r.k.client.showGroup(ctx, r.k.group); {
 		case err == nil && mistaken(&g.Rules):
 			r.log.Warn(what, "hint", hint)
 		case err != nil:

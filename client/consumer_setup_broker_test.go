@@ -13,7 +13,9 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/lease"
@@ -221,7 +223,7 @@ func TestConsumerMakesItsGroupByProfile(t *testing.T) {
 		c, _ := h.process()
 		defer c.Close()
 		h.send(c, "jobs", 1)
-		run := func(profile string) client.GroupRules {
+		run := func(profile string) protocol.GroupRules {
 			t.Helper()
 			done := make(chan struct{}, 10)
 			r := start(c, client.ConsumerOptions{Create: true, Profile: profile}, func(context.Context, *client.Delivery) error {
@@ -230,7 +232,7 @@ func TestConsumerMakesItsGroupByProfile(t *testing.T) {
 			})
 			<-done
 			r.stop(t)
-			g, err := c.ShowGroup(t.Context(), "group")
+			g, err := plumbing.ShowGroup(t.Context(), c, "group")
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -243,7 +245,7 @@ func TestConsumerMakesItsGroupByProfile(t *testing.T) {
 		if got, want := run("jobs"), p.Rules.WithDefaults(); got != want {
 			t.Errorf("got %+v\nwant %+v", got, want)
 		}
-		if err := c.DeleteGroup(t.Context(), "group"); err != nil {
+		if err := admin.DeleteGroup(t.Context(), c, "group"); err != nil {
 			t.Fatal(err)
 		}
 		plain := run("")
@@ -290,7 +292,7 @@ func TestAConsumerCreatesItsGroupForJobsAndAppliesItsOrderOnce(t *testing.T) {
 	inHouse(t, func(t *testing.T, h *house) {
 		c, _ := h.process()
 		defer c.Close()
-		run := func(ordered bool) client.GroupRules {
+		run := func(ordered bool) protocol.GroupRules {
 			t.Helper()
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()

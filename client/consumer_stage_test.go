@@ -254,7 +254,7 @@ func (s *stage) renewal(since time.Time, after time.Duration, ordinal uint32, ms
 	if got := time.Since(since); got != after {
 		s.t.Errorf("a renewal after %v, want %v", got, after)
 	}
-	if e[0].Cause != CauseRenew || e[0].Ordinal != ordinal || e[0].InvisibleMs != ms {
+	if e[0].Cause != protocol.CauseRenew || e[0].Ordinal != ordinal || e[0].InvisibleMs != ms {
 		s.t.Errorf("got %+v, want ordinal %d, %d ms", e[0], ordinal, ms)
 	}
 	return r

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 )
 
@@ -174,7 +175,7 @@ func TestABusyConsumerDoesNotPrefetchAReleasedMessageAgain(t *testing.T) {
 			})
 		}()
 		time.Sleep(time.Second)
-		if _, err := c.ReleaseLease(ctx, "g", second.ID, 0); err != nil {
+		if _, err := admin.ReleaseLease(ctx, c, "g", second.ID, 0); err != nil {
 			t.Error(err)
 		}
 		time.Sleep(time.Second)
@@ -307,7 +308,7 @@ func TestHungHandlerLearnsOfAReleaseThatItMissed(t *testing.T) {
 		}
 		w.line.set(true)
 		time.Sleep(100 * time.Millisecond)
-		_, err = w.operator.ReleaseLease(h.t.Context(), "g", first.Messages[0].ID, 0)
+		_, err = admin.ReleaseLease(h.t.Context(), w.operator, "g", first.Messages[0].ID, 0)
 		w.line.set(false)
 		if time.Sleep(50 * time.Second); err != nil || w.hung.Err() != nil {
 			h.t.Fatalf("the push was not lost: %v, %v", err, w.hung.Err())

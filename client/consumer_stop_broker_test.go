@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 const slowCommit = 6 * time.Second
@@ -20,7 +21,7 @@ func TestAShutdownDuringSlowCommitsRepeatsNoFinishedJob(t *testing.T) {
 		"rejections":  func(*client.Delivery) error { return client.ErrReject("invalid") },
 	} {
 		t.Run(name, func(t *testing.T) {
-			onSlowDisk(t, client.GroupRules{}, func(t *testing.T, h *house, c *client.Client, setDelay func(time.Duration)) {
+			onSlowDisk(t, protocol.GroupRules{}, func(t *testing.T, h *house, c *client.Client, setDelay func(time.Duration)) {
 				const jobs = 8
 				h.send(c, "jobs", jobs-1)
 				var started atomic.Int64
@@ -47,7 +48,7 @@ func TestAShutdownDuringSlowCommitsRepeatsNoFinishedJob(t *testing.T) {
 }
 
 func TestAShutdownDuringSlowCommitsRepeatsNoMessageOfAnAssignedQueue(t *testing.T) {
-	onSlowDisk(t, client.GroupRules{}, func(t *testing.T, h *house, c *client.Client, setDelay func(time.Duration)) {
+	onSlowDisk(t, protocol.GroupRules{}, func(t *testing.T, h *house, c *client.Client, setDelay func(time.Duration)) {
 		const jobs = 100
 		h.send(c, "jobs", jobs-1)
 		var runs atomic.Int64

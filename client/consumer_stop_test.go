@@ -37,11 +37,11 @@ func TestConsumerShutdown(t *testing.T) {
 		within(h.begun)
 		pop := s.expect(pops, nil)
 		s.cancel()
-		if got := s.given(); name(got.Receipt) != "c" || got.Cause != CauseUnseen || got.InvisibleMs != 0 {
+		if got := s.given(); name(got.Receipt) != "c" || got.Cause != protocol.CauseUnseen || got.InvisibleMs != 0 {
 			t.Errorf("got %+v", got)
 		}
 		s.p.answer(pop, protocol.OK, popAnswer(messageRecord(t, 9, codec.Message{}))) // too late: it goes back
-		if got := s.given(); got.Cause != CauseUnseen {
+		if got := s.given(); got.Cause != protocol.CauseUnseen {
 			t.Errorf("got %+v", got)
 		}
 		s.quiet(pops, leaves)
@@ -53,7 +53,7 @@ func TestConsumerShutdown(t *testing.T) {
 		s.quiet(pops, leaves)
 		h.returns(errors.New("no"))
 		r, e := s.changed(1)
-		if e[0].Cause != CauseFailed {
+		if e[0].Cause != protocol.CauseFailed {
 			t.Errorf("got %+v", e)
 		}
 		s.quiet(leaves)
@@ -88,7 +88,7 @@ func TestConsumerShutdownCancels(t *testing.T) {
 			if got := time.Since(at); got != max(want, 0) {
 				t.Errorf("cancelled after %v", got)
 			}
-			if got := s.given(); got.Cause != CausePostponed || got.InvisibleMs != 0 {
+			if got := s.given(); got.Cause != protocol.CausePostponed || got.InvisibleMs != 0 {
 				t.Errorf("got %+v", got)
 			}
 			ok(t, s.stop())

@@ -30,21 +30,21 @@ func TestConsumerOutcomes(t *testing.T) {
 		{name: "duplicate", h: func(context.Context, *Delivery) error { return fmt.Errorf("seen: %w", ErrDuplicate) }, acked: true, duplicate: true,
 			count: func(c ConsumerStats) uint64 { return c.Duplicates }},
 		{name: "postponed", h: func(context.Context, *Delivery) error { return fmt.Errorf("busy: %w", ErrPostpone(90*time.Second)) },
-			want: protocol.ChangeEntry{Cause: CausePostponed, InvisibleMs: 90_000, Reason: "busy"}, count: func(c ConsumerStats) uint64 { return c.Postponed }},
+			want: protocol.ChangeEntry{Cause: protocol.CausePostponed, InvisibleMs: 90_000, Reason: "busy"}, count: func(c ConsumerStats) uint64 { return c.Postponed }},
 		{name: "postponed for too long", h: func(context.Context, *Delivery) error { return ErrPostpone(48 * time.Hour) },
-			want: protocol.ChangeEntry{Cause: CausePostponed, InvisibleMs: 6 * 60 * 60 * 1000}, count: func(c ConsumerStats) uint64 { return c.Postponed }},
+			want: protocol.ChangeEntry{Cause: protocol.CausePostponed, InvisibleMs: 6 * 60 * 60 * 1000}, count: func(c ConsumerStats) uint64 { return c.Postponed }},
 		{name: "postponed by less than can be", h: func(context.Context, *Delivery) error { return ErrPostpone(time.Nanosecond) },
-			want: protocol.ChangeEntry{Cause: CausePostponed, InvisibleMs: protocol.MinInvisibleMs}, count: func(c ConsumerStats) uint64 { return c.Postponed }},
+			want: protocol.ChangeEntry{Cause: protocol.CausePostponed, InvisibleMs: protocol.MinInvisibleMs}, count: func(c ConsumerStats) uint64 { return c.Postponed }},
 		{name: "postponed into the past", h: func(context.Context, *Delivery) error { return ErrPostpone(-time.Hour) },
-			want: protocol.ChangeEntry{Cause: CausePostponed}, count: func(c ConsumerStats) uint64 { return c.Postponed }},
+			want: protocol.ChangeEntry{Cause: protocol.CausePostponed}, count: func(c ConsumerStats) uint64 { return c.Postponed }},
 		{name: "error", h: func(context.Context, *Delivery) error { return errors.New("no luck") },
-			want: protocol.ChangeEntry{Cause: CauseFailed, Reason: "no luck"}, count: func(c ConsumerStats) uint64 { return c.Failed }},
+			want: protocol.ChangeEntry{Cause: protocol.CauseFailed, Reason: "no luck"}, count: func(c ConsumerStats) uint64 { return c.Failed }},
 		{name: "panic", h: func(context.Context, *Delivery) error { panic("oh") },
-			want: protocol.ChangeEntry{Cause: CauseFailed, Reason: "panic: oh"}, count: func(c ConsumerStats) uint64 { return c.Panics }},
+			want: protocol.ChangeEntry{Cause: protocol.CauseFailed, Reason: "panic: oh"}, count: func(c ConsumerStats) uint64 { return c.Panics }},
 		{name: "goexit", h: func(context.Context, *Delivery) error { runtime.Goexit(); return nil },
-			want: protocol.ChangeEntry{Cause: CauseFailed, Reason: errGoexit.Error()}, count: func(c ConsumerStats) uint64 { return c.Failed }},
+			want: protocol.ChangeEntry{Cause: protocol.CauseFailed, Reason: errGoexit.Error()}, count: func(c ConsumerStats) uint64 { return c.Failed }},
 		{name: "an error that panics", h: func(context.Context, *Delivery) error { return (*brokenError)(nil) },
-			want: protocol.ChangeEntry{Cause: CauseFailed, Reason: "panic: broken"}, count: func(c ConsumerStats) uint64 { return c.Failed }},
+			want: protocol.ChangeEntry{Cause: protocol.CauseFailed, Reason: "panic: broken"}, count: func(c ConsumerStats) uint64 { return c.Failed }},
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, b *fakeBroker) {
@@ -209,7 +209,7 @@ func TestConsumerWithADamagedMessage(t *testing.T) {
 		record := messageRecord(t, 1, codec.Message{Body: []byte("body")})
 		record[len(record)-1] ^= 1
 		s.p.answer(s.expect(pops, nil), protocol.OK, popAnswer(record))
-		if got := s.given(); got.Cause != CauseFailed {
+		if got := s.given(); got.Cause != protocol.CauseFailed {
 			t.Errorf("got %+v", got)
 		}
 		ok(t, s.stop())

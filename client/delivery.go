@@ -177,7 +177,7 @@ func (d *Delivery) Attempts(ctx context.Context) ([]Attempt, error) {
 
 // notLeased returns the error for a lease operation on a message of an assigned queue.
 func notLeased(op protocol.Opcode) error {
-	return &StatusError{Op: op, Status: protocol.NotLeased, Message: "messages of an assigned group have no lease"}
+	return &StatusError{Op: Op(op), Status: StatusNotLeased, Message: "messages of an assigned group have no lease"}
 }
 
 // forget records that the session no longer holds d, without informing the broker.

@@ -77,7 +77,7 @@ func (r *reply) addOutput(data []byte) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.produced = min(r.produced+len(data), MaxOutputBytes+1); r.produced > MaxOutputBytes {
-		return &StatusError{Op: protocol.OpOutput, Status: protocol.TooLarge, Detail: MaxOutputBytes,
+		return &StatusError{Op: Op(protocol.OpOutput), Status: StatusTooLarge, Detail: MaxOutputBytes,
 			Message: fmt.Sprintf("the output of one attempt may have at most %d bytes", MaxOutputBytes)}
 	}
 	r.output = append(r.output, data...)
@@ -171,7 +171,7 @@ func (s *Session) sendOutput(d *Delivery, r *reply) error {
 	case s.err != nil:
 		return s.err
 	case d.over:
-		return &StatusError{Op: protocol.OpOutput, Status: protocol.Stale, Message: "the lease has ended"}
+		return &StatusError{Op: Op(protocol.OpOutput), Status: StatusStale, Message: "the lease has ended"}
 	}
 	o := &s.outputs
 	x := o.streams[d]
@@ -362,7 +362,7 @@ func (s *Session) noteOutputs(request *protocol.OutputRequest, streams []*output
 }
 
 func outputRefusal(r *protocol.OutputResult) error {
-	e := &StatusError{Op: protocol.OpOutput, Status: r.Status, Reason: r.Reason}
+	e := &StatusError{Op: Op(protocol.OpOutput), Status: Status(r.Status), Reason: Reason(r.Reason)}
 	if r.Status == protocol.LimitExceeded {
 		e.Message = "the broker has no room for more output (--limit output)"
 	}

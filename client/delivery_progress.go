@@ -209,7 +209,7 @@ func (d *Delivery) held() *Delivery {
 func checkCheckpoint(op protocol.Opcode, data []byte) error {
 	if n := len(data); n > MaxCheckpointBytes {
 		return &StatusError{
-			Op: op, Status: protocol.TooLarge, Detail: MaxCheckpointBytes,
+			Op: Op(op), Status: StatusTooLarge, Detail: MaxCheckpointBytes,
 			Message: fmt.Sprintf("checkpoint of %d bytes, limit %d", n, MaxCheckpointBytes),
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 // TestProgressIsSeen: others see what a handler says of its work, also when the next session has the message again.
@@ -30,7 +31,7 @@ func TestProgressIsSeen(t *testing.T) {
 		}()
 		sees := func(age time.Duration) (session uint64) {
 			t.Helper()
-			for x, err := range operator.Leases(t.Context(), "g", client.LeaseQuery{}) {
+			for x, err := range admin.Leases(t.Context(), operator, "g", admin.LeaseQuery{}) {
 				if err != nil {
 					t.Fatal(err)
 				}

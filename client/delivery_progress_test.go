@@ -142,7 +142,7 @@ func TestSaveCheckpoint(t *testing.T) {
 		p.settled(p.expectCheckpoint(d, "page 9"), protocol.SettleResult{Status: protocol.Stale, Reason: protocol.ReasonRegranted, Token: 99})
 		err := wait()
 		wantErr(t, err, ErrStale)
-		if e, _ := err.(*StatusError); e == nil || e.Reason != protocol.ReasonRegranted || e.Token != 99 {
+		if e, _ := err.(*StatusError); e == nil || e.Reason != ReasonRegranted || e.Token != 99 {
 			t.Errorf("got %v", err)
 		}
 		wait = save("page 10")

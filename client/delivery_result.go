@@ -102,7 +102,7 @@ func (d *Delivery) logger() *slog.Logger {
 
 // finishEntries returns the entries of a FINISH that replaces the ACK of leases with the given entries, or nil if no
 // lease has a result or output.
-func finishEntries(entries []AckEntry, leases []*Delivery) []protocol.FinishEntry {
+func finishEntries(entries []protocol.AckEntry, leases []*Delivery) []protocol.FinishEntry {
 	if !slices.ContainsFunc(leases, func(d *Delivery) bool { return !d.reply.Load().isEmpty() }) {
 		return nil
 	}
@@ -120,7 +120,7 @@ func finishEntries(entries []AckEntry, leases []*Delivery) []protocol.FinishEntr
 }
 
 // beginWithReplies is like begin, but also sends the results of leases, which has one element for each entry.
-func (p *PendingAck) beginWithReplies(s *Session, entries []AckEntry, leases []*Delivery) {
+func (p *PendingAck) beginWithReplies(s *Session, entries []protocol.AckEntry, leases []*Delivery) {
 	list, lim := finishEntries(entries, leases), s.client.link.limits.Load()
 	if list == nil {
 		p.begin(s, entries)

@@ -14,12 +14,6 @@ import (
 
 // This file has the requests about steps. Handlers use them through package step.
 
-// StepKind says what a step is, and StepState how far it has come. Package protocol lists their values.
-type (
-	StepKind  = protocol.StepKind
-	StepState = protocol.StepState
-)
-
 // ErrSuspended is the error of a step that must wait. A handler that returns it, or wraps it, suspends its job: the lease
 // ends without counting as an attempt, and the job is delivered again when the step can continue.
 var ErrSuspended = errors.New("leasemq: the job is suspended")
@@ -77,16 +71,18 @@ type StepsOptions struct {
 	Name         string // only the step with this name, its children and the signals of that name; empty: all
 	// MaxValueBytes cuts each value to that length. With 0, values are whole.
 	MaxValueBytes int
-	// Forgotten selects instead what Client.RetryFromStep would forget for the step Name.
+	// Forgotten selects instead what admin.RetryFromStep would forget for the step Name.
 	Forgotten bool
-	// Job, if set, replaces Group, Topic, Queue and Offset, as in Client.StepsOfJob.
+	// Job, if set, replaces Group, Topic, Queue and Offset. The job and its group are found as by Client.Signal.
+	// A job that has not started has no steps.
 	Job JobRef
 }
 
 // ListSteps returns the steps of a job. They stay for up to 24 hours after it has finished. The user needs the right to
 // look at the group and the topic.
 //
-// Errors: ErrGroupNotFound, ErrTopicNotFound.
+// Errors: ErrGroupNotFound; ErrTopicNotFound; ErrMessageNotFound, also if o.Job.Tag cannot be checked any more; ErrInvalid
+// if several groups could be meant.
 func (c *Client) ListSteps(ctx context.Context, o StepsOptions) (JobSteps, error) {
 	if o.Job != (JobRef{}) {
 		m, group, err := c.findJobWithSteps(ctx, protocol.OpListSteps, o.Job)
@@ -132,7 +128,7 @@ func (c *Client) listSteps(ctx context.Context, r *protocol.ListStepsRequest) (l
 			return JobSteps{}, err
 		}
 		if len(r.Receipt) > 0 && a.Bytes > 2*protocol.MaxJobStepBytes { // a worker keeps all values in memory
-			return JobSteps{}, &StatusError{Op: protocol.OpListSteps, Status: protocol.TooLarge, Message: protocol.JobIsFull}
+			return JobSteps{}, &StatusError{Op: Op(protocol.OpListSteps), Status: StatusTooLarge, Message: protocol.JobIsFull}
 		}
 		if list.addPage(&a); a.Next <= r.From {
 			return list, nil
@@ -151,7 +147,7 @@ func (list *JobSteps) addPage(a *protocol.ListStepsAnswer) {
 				s.EndedAt = time.UnixMilli(int64(x.EndedMs))
 			}
 		}
-		if s.Kind == protocol.StepRewind {
+		if s.Kind == StepRewind {
 			list.Rewinds++
 		}
 		list.Steps = append(list.Steps, s)
@@ -160,7 +156,7 @@ func (list *JobSteps) addPage(a *protocol.ListStepsAnswer) {
 
 func stepOf(x *protocol.StepRow) Step {
 	s := Step{
-		Kind: x.Kind, State: x.State, Name: x.Name, Key: x.Key, Awaited: x.Awaited,
+		Kind: StepKind(x.Kind), State: StepState(x.State), Name: x.Name, Key: x.Key, Awaited: x.Awaited,
 		Duration: time.Duration(x.Ms) * time.Millisecond, Left: time.Duration(x.LeftMs) * time.Millisecond,
 		ID: x.MessageID, Topic: x.Topic, Queue: int(x.Queue), Offset: x.Offset, Ending: endingName(x.Ending),
 		HasValue: x.HasValue, Value: x.Value, ValueBytes: int(x.ValueBytes),

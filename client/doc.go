@@ -117,8 +117,7 @@
 //
 //   - One message in all groups: [Client.FindJob] returns its [MessageStatus], and [Client.ShowAttempts] its [AttemptHistory].
 //   - Stored messages: [Client.Peek] reads them without a lease.
-//   - Delayed: [Client.ListDelayed] lists them. [Client.Reschedule] and [Producer.Recall] take a [DelayedID].
-//   - Leased: [Client.Leases] lists each [Lease], and [Client.ReleaseLease] ends one.
+//   - Delayed: [Client.Reschedule] and [Producer.Recall] take a [DelayedID].
 //   - Suspended: [Client.SuspendedJobs] lists them, [Client.ListSteps] shows each [Step], and [Client.Signal] sends a signal.
 //   - Retrying: [Client.RetryingJobs] lists them, and [Client.RetryNow] ends their wait.
 //   - Dead: [Client.DeadLetters] lists each [DeadLetter] that matches a [DeadQuery], and [Client.RetryDead] retries them.
@@ -126,14 +125,14 @@
 // # Monitor and administer
 //
 //   - Load: [Client.Backlog] counts each group's ready, leased and dead messages, for dashboards and autoscaling.
-//     [Client.MeasureGroup], [Client.Tasks], [Client.Timeline] and [Client.Stats] give more detail.
+//     [Client.Tasks] and [Client.Timeline] give more detail.
 //   - Topics: [Client.CreateTopicWith] takes [TopicOptions], and [Client.ListTopics] returns each [TopicInfo].
 //   - Groups: [Client.CreateGroupWith] takes [GroupOptions], and [Client.ShowGroup] returns a [GroupInfo].
 //     [Client.Sessions] lists the consumers.
 //   - What a group reads: [Client.Subscribe], [Client.SetFilter], and [Client.ResetGroup] to a [Position].
 //   - Recurring messages: [Client.PutSchedule] stores a [Schedule].
-//   - Users: [Client.AddUser], [Client.SetRights] and [Client.SetLimits]. [Client.Actions] lists who changed what.
-//   - Clusters: [Client.Cluster] and [Client.TransferLead].
+//
+// The package admin has the rest of what the leasemq command does: users, clusters, leases, pauses and deletions.
 //
 // # Errors
 //
@@ -148,41 +147,9 @@
 //   - It does not retry administrative changes, Recall or Reschedule. They fail with ErrOutcomeUnknown.
 //   - It retries all other calls, including pops and acks, until the context ends.
 //
-// # Types by purpose
+// # Further reading
 //
-//   - Connections: [Client], [Options], [Login], [TLSError], [StatusError].
-//   - Messages: [Message], [MessageID], [Property], [Priority], [UniqueUntil], [StoredMessage].
-//   - Sending: [Producer], [ProducerOptions], [Compression], [SendResult], [EncodedBatch], [Shards], [ShardedProducer].
-//   - Workers: [Handler], [BatchHandler], [Delivery], [WorkOption], [Consumer], [ConsumerOptions], [ConsumerStats],
-//     [DeclaredTask], [HungError], [HungHandler].
-//   - Outcomes of a handler: [Outcome], [ErrPostpone], [ErrReject], [BatchError], [TracedError].
-//   - Sessions and pops: [Session], [RegisterOptions], [OutageRule], [PopOptions], [Start], [Batch], [Reclaimed].
-//   - Acks and changes of leases: [AckEntry], [PendingAck], [Change], [Cause], [SettleResult].
-//   - Assigned queues: [AssignedOptions], [JoinOptions], [Share], [OwnedQueue], [PullOptions], [Pulled], [QueueOffset],
-//     [CommitResult].
-//   - Results and output: [JobRef], [JobEnd], [Ending], [Chunk], [OutputPosition], [JobView], [JobHoldup].
-//   - Steps: [Step], [StepKind], [StepState], [JobSteps], [StepsOptions], [SuspendedJob],
-//     [SuspendedQuery].
-//   - The state of one job: [MessageStatus], [MessageState], [JobStatus], [JobState], [AttemptHistory], [Attempt],
-//     [AttemptEnd], [Peeked].
-//   - Delayed jobs: [DelayedID], [DelayedInfo], [DelayedPages], [DelayedMark], [Rescheduled], [DeliveredError].
-//   - Leased jobs: [Lease], [LeaseQuery], [LeaseOrder], [ChangedLease].
-//   - Retrying and cancelling: [RetryingJob], [RetryQuery], [CancelQuery], [CancelledJob], [JobFilter], [BulkOptions],
-//     [BulkResult].
-//   - Dead letters: [DeadLetter], [DeadQuery], [DeadOptions], [DeadResult], [ErrorKind].
-//   - Schedules: [Schedule], [ScheduleInfo], [PutScheduleOptions], [PutScheduleResult].
-//   - Topics: [TopicOptions], [TopicInfo], [TopicLimits].
-//   - Rules of a group: [GroupOptions], [GroupRules], [BackOff], [OnStalled], [OnDead], [KeyLimit].
-//   - What a group reads: [SubscribeOptions], [Position], [FilterOptions], [FilterChange], [ResetOptions],
-//     [ResetQueue].
-//   - The state of a group: [GroupSummary], [GroupInfo], [CursorInfo], [GroupOffsets], [QueueState], [QueueMember],
-//     [Key], [SessionInfo], [SessionStatus], [FencedSession].
-//   - Metrics: [Backlog], [BacklogFilter], [Holdups], [Holdup], [GroupMeasures], [Redelivered], [FailedAttempts],
-//     [Times], [TimeClass], [TimelineQuery], [TimelinePoint], [Stat].
-//   - Metrics of tasks: [TaskQuery], [TaskList], [TaskInfo], [TaskJobs], [TaskAttempts], [TaskMinute], [TaskTimes],
-//     [DoneJob].
-//   - Users: [User], [UserRight], [UserLimit], [Action], [ActionFilter].
-//   - Clusters: [ClusterStatus], [Member].
+// docs/reference/go-client.md explains every name of this package by its purpose.
 //
 // All types are safe for concurrent use, unless their documentation says otherwise.
 //

@@ -65,50 +65,50 @@ var (
 )
 
 // sentinelOf maps each status to the error that errors.Is matches for it.
-var sentinelOf = map[protocol.Status]error{
-	protocol.Invalid:         ErrInvalid,
-	protocol.Unsupported:     ErrUnsupported,
-	protocol.TooLarge:        ErrTooLarge,
-	protocol.TopicNotFound:   ErrTopicNotFound,
-	protocol.GroupNotFound:   ErrGroupNotFound,
-	protocol.SessionNotFound: ErrSessionNotFound,
-	protocol.SessionFenced:   ErrSessionFenced,
-	protocol.InvalidReceipt:  ErrInvalidReceipt,
-	protocol.Stale:           ErrStale,
-	protocol.AlreadySettled:  ErrAlreadySettled,
-	protocol.RenewLimit:      ErrRenewLimit,
-	protocol.StoreFull:       ErrStoreFull,
-	protocol.StoreFailed:     ErrStoreFailed,
-	protocol.Draining:        ErrDraining,
+var sentinelOf = map[Status]error{
+	StatusInvalid:         ErrInvalid,
+	StatusUnsupported:     ErrUnsupported,
+	StatusTooLarge:        ErrTooLarge,
+	StatusTopicNotFound:   ErrTopicNotFound,
+	StatusGroupNotFound:   ErrGroupNotFound,
+	StatusSessionNotFound: ErrSessionNotFound,
+	StatusSessionFenced:   ErrSessionFenced,
+	StatusInvalidReceipt:  ErrInvalidReceipt,
+	StatusStale:           ErrStale,
+	StatusAlreadySettled:  ErrAlreadySettled,
+	StatusRenewLimit:      ErrRenewLimit,
+	StatusStoreFull:       ErrStoreFull,
+	StatusStoreFailed:     ErrStoreFailed,
+	StatusDraining:        ErrDraining,
 
-	protocol.GroupModeConflict: ErrGroupMode,
-	protocol.NotOwner:          ErrNotOwner,
+	StatusGroupModeConflict: ErrGroupMode,
+	StatusNotOwner:          ErrNotOwner,
 
-	protocol.AlreadyDelivered: ErrAlreadyDelivered,
-	protocol.NotPending:       ErrNotPending,
-	protocol.HandleNotFound:   ErrHandleNotFound,
-	protocol.NotDead:          ErrNotDead,
-	protocol.NotLeased:        ErrNotLeased,
+	StatusAlreadyDelivered: ErrAlreadyDelivered,
+	StatusNotPending:       ErrNotPending,
+	StatusHandleNotFound:   ErrHandleNotFound,
+	StatusNotDead:          ErrNotDead,
+	StatusNotLeased:        ErrNotLeased,
 
-	protocol.LoginRequired: ErrLoginRequired,
-	protocol.LoginFailed:   ErrLoginFailed,
-	protocol.NotAllowed:    ErrNotAllowed,
-	protocol.Throttled:     ErrThrottled,
-	protocol.UserNotFound:  ErrUserNotFound,
-	protocol.UserExists:    ErrUserExists,
+	StatusLoginRequired: ErrLoginRequired,
+	StatusLoginFailed:   ErrLoginFailed,
+	StatusNotAllowed:    ErrNotAllowed,
+	StatusThrottled:     ErrThrottled,
+	StatusUserNotFound:  ErrUserNotFound,
+	StatusUserExists:    ErrUserExists,
 
-	protocol.ScheduleNotFound: ErrScheduleNotFound,
+	StatusScheduleNotFound: ErrScheduleNotFound,
 }
 
 // StatusError reports that a call, or one entry of a batch, ended with a status other than OK. Most come from the
 // broker. The client itself refuses a request that exceeds a limit of the protocol, with the status that the broker
 // would use.
 type StatusError struct {
-	Status  protocol.Status
-	Op      protocol.Opcode
+	Status  Status
+	Op      Op
 	Message string
-	Detail  uint64          // the limit or expected value that Message refers to, if any
-	Reason  protocol.Reason // the cause, if Status has several, such as why a receipt is no longer valid
+	Detail  uint64 // the limit or expected value that Message refers to, if any
+	Reason  Reason // the cause, if Status has several, such as why a receipt is no longer valid
 
 	// For a refused receipt, Token is the message's newest fencing token, and Ago is the time since the event that
 	// Reason names. Both are zero if unknown.
@@ -124,7 +124,7 @@ type StatusError struct {
 
 func (e *StatusError) Error() string {
 	text := fmt.Sprintf("leasemq: %s: %s", e.Op, e.Status)
-	if reason := e.Reason.String(); e.Reason != protocol.ReasonNone && reason != e.Status.String() {
+	if reason := e.Reason.String(); e.Reason != ReasonNone && reason != e.Status.String() {
 		text += " (" + reason + ")"
 	}
 	if e.Message != "" {
@@ -139,9 +139,9 @@ func (e *StatusError) suggestCreate(request protocol.Header) {
 	switch op := request.Opcode; {
 	case request.Flags&protocol.FlagCreate != 0:
 		return
-	case e.Status == protocol.GroupNotFound && op == protocol.OpRegister:
+	case e.Status == StatusGroupNotFound && op == protocol.OpRegister:
 		kind = "group"
-	case e.Status != protocol.TopicNotFound, op != protocol.OpSend && op != protocol.OpPop && op != protocol.OpJoinTopic:
+	case e.Status != StatusTopicNotFound, op != protocol.OpSend && op != protocol.OpPop && op != protocol.OpJoinTopic:
 		return
 	}
 	if name, ok := strings.CutPrefix(e.Message, "no "+kind+" "); ok {
@@ -154,11 +154,11 @@ func (e *StatusError) limit() string {
 	switch {
 	case e.Detail == 0 || strings.Contains(e.Message, strconv.FormatUint(e.Detail, 10)):
 		return ""
-	case e.Status == protocol.StoreFull && e.Message != "": // the message has it in a larger unit
+	case e.Status == StatusStoreFull && e.Message != "": // the message has it in a larger unit
 		return ""
-	case e.Reason != protocol.ReasonNone: // Detail is the time since the session ended
+	case e.Reason != ReasonNone: // Detail is the time since the session ended
 		return fmt.Sprintf(", %v ago", time.Duration(e.Detail)*time.Millisecond)
-	case e.Status == protocol.LimitExceeded || e.Status == protocol.TooLarge:
+	case e.Status == StatusLimitExceeded || e.Status == StatusTooLarge:
 		return fmt.Sprintf(", limit %d", e.Detail)
 	}
 	return fmt.Sprintf(" (%d)", e.Detail)
@@ -168,9 +168,9 @@ func (e *StatusError) limit() string {
 func (e *StatusError) facts() (text string) {
 	switch {
 	case e.Token == 0:
-	case e.Reason == protocol.ReasonRegranted:
+	case e.Reason == ReasonRegranted:
 		text += fmt.Sprintf(", as token %d", e.Token)
-	case e.Reason == protocol.ReasonSettled:
+	case e.Reason == ReasonSettled:
 		text += fmt.Sprintf(", by token %d", e.Token)
 	default:
 		text += fmt.Sprintf(", the newest token is %d", e.Token)
@@ -191,7 +191,7 @@ func (e *StatusError) Is(target error) bool {
 	case ErrOutcomeUnknown:
 		return e.outcomeUnknown()
 	case ErrExists:
-		return e.Status == protocol.TopicExists || e.Status == protocol.GroupExists || e.Status == protocol.UserExists
+		return e.Status == StatusTopicExists || e.Status == StatusGroupExists || e.Status == StatusUserExists
 	}
 	sentinel := sentinelOf[e.Status]
 	return sentinel != nil && sentinel == target
@@ -199,13 +199,13 @@ func (e *StatusError) Is(target error) bool {
 
 func (e *StatusError) outcomeUnknown() bool {
 	switch e.Status {
-	case protocol.StoreFailed, protocol.Internal, protocol.SeqTooOld:
+	case StatusStoreFailed, StatusInternal, StatusSeqTooOld:
 	default:
-		if e.Status.Advice() != "" { // an unknown status is treated like INTERNAL
+		if protocol.Status(e.Status).Advice() != "" { // an unknown status is treated like INTERNAL
 			return false
 		}
 	}
-	return !e.Op.Repeatable() && e.Op != protocol.OpLogin // a refused login has changed nothing
+	return !protocol.Opcode(e.Op).Repeatable() && protocol.Opcode(e.Op) != protocol.OpLogin // a refused login has changed nothing
 }
 
 // refused converts a validation error of protocol or codec, for a request that was not sent, into a *StatusError.
@@ -214,31 +214,48 @@ func refused(op protocol.Opcode, err error) error {
 	if errors.As(err, &known) {
 		return err
 	}
-	e := &StatusError{Op: op, Status: protocol.Invalid, Message: err.Error(), cause: err}
+	e := &StatusError{Op: Op(op), Status: StatusInvalid, Message: err.Error(), cause: err}
 	var request *protocol.RequestError
 	switch {
 	case errors.As(err, &request):
-		e.Status, e.Message, e.Detail = request.Status, request.Message, request.Detail
+		e.Status, e.Message, e.Detail = Status(request.Status), request.Message, request.Detail
 	case errors.Is(err, codec.ErrTooLarge):
-		e.Status = protocol.TooLarge
+		e.Status = StatusTooLarge
 	}
 	return e
 }
 
 // invalid returns a *StatusError with the status INVALID, for an invalid argument.
 func invalid(op protocol.Opcode, format string, args ...any) error {
-	return &StatusError{Op: op, Status: protocol.Invalid, Message: fmt.Sprintf(format, args...)}
+	return &StatusError{Op: Op(op), Status: StatusInvalid, Message: fmt.Sprintf(format, args...)}
 }
 
 // statusError decodes an error answer.
 func statusError(h protocol.Header, body []byte) *StatusError {
-	e := &StatusError{Op: h.Opcode, Status: h.Status}
+	e := &StatusError{Op: Op(h.Opcode), Status: Status(h.Status)}
 	var b protocol.ErrorBody
 	if b.Decode(body) == nil {
-		e.Message, e.Detail, e.Reason = b.Message, b.Detail, b.Reason
+		e.Message, e.Detail, e.Reason = b.Message, b.Detail, Reason(b.Reason)
 	}
 	if h.Status == protocol.Unsupported && strings.HasSuffix(e.Message, " is not served") {
 		e.Message = "the broker is older than this client, and does not know the call"
 	}
 	return e
 }
+
+var (
+	// ErrUserNotFound means that there is no such user.
+	ErrUserNotFound = errors.New("leasemq: user not found")
+	// ErrUserExists means that the user name is taken. Such an error also matches ErrExists.
+	ErrUserExists = errors.New("leasemq: user exists")
+)
+
+var (
+	// ErrNotLeased means that the message is not leased, or not under the given token. The *StatusError describes its
+	// state.
+	ErrNotLeased = errors.New("leasemq: no such lease")
+	// ErrReleased is the cause of a handler's cancellation when an operator released its lease (admin.ReleaseLease),
+	// or when the broker did so because the consumer was stalled (GroupOptions.OnStalled). Another worker will get the
+	// message. The cause also matches ErrLeaseLost.
+	ErrReleased = errors.New("leasemq: an operator or the broker released the lease")
+)

@@ -6,7 +6,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/protocol"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 func TestATakenNameMatchesErrExists(t *testing.T) {
@@ -20,10 +20,10 @@ func TestATakenNameMatchesErrExists(t *testing.T) {
 			t.Errorf("%s: got %v and %v, want nil and ErrExists", name, first, second)
 		}
 	}
-	if err := c.DeleteTopic(ctx, "missing"); errors.Is(err, client.ErrExists) {
+	if err := admin.DeleteTopic(ctx, c, "missing"); errors.Is(err, client.ErrExists) {
 		t.Errorf("%v matches ErrExists", err)
 	}
-	user := &client.StatusError{Status: protocol.UserExists}
+	user := &client.StatusError{Status: client.StatusUserExists}
 	if !errors.Is(user, client.ErrExists) || !errors.Is(user, client.ErrUserExists) {
 		t.Error("USER_EXISTS must match both ErrExists and ErrUserExists")
 	}

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/client/internal/scramclient"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -13,7 +14,7 @@ import (
 // FuzzPopAnswer: whatever comes as a POP answer, it is refused or gives deliveries of which every part can be
 // asked for.
 func FuzzPopAnswer(f *testing.F) {
-	packed := codec.Message{Body: body(5000), Properties: []Property{{Name: "a", Value: "b"}}}
+	packed := codec.Message{Body: body(5000), Properties: []codec.Property{{Name: "a", Value: "b"}}}
 	if err := packed.Compress(codec.Zstd); err != nil {
 		f.Fatal(err)
 	}
@@ -67,7 +68,7 @@ func FuzzLogin(f *testing.F) {
 	f.Add("r=abcdef,s=c2FsdHNhbHQ=,i=1000001,x", "e=other-error", false, true)
 	f.Add("", "", true, true)
 	f.Fuzz(func(t *testing.T, first, last string, early, done bool) {
-		keys, err := newScram("ada", "s3cret")
+		keys, err := scramclient.New("ada", "s3cret")
 		if err != nil {
 			t.Fatal(err)
 		}

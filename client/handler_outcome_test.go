@@ -31,7 +31,7 @@ func TestRejectedMessage(t *testing.T) {
 				var l logged
 				s := stageFor(t, b, ConsumerOptions{Logger: l.logger()}).run(func(context.Context, *Delivery) error { return x.err })
 				s.give("m")
-				if got := s.given(); got.Cause != CauseReject || got.Reason != x.text || got.InvisibleMs != 0 {
+				if got := s.given(); got.Cause != protocol.CauseReject || got.Reason != x.text || got.InvisibleMs != 0 {
 					t.Errorf("got %+v, want %q", got, x.text)
 				}
 				list := s.told()
@@ -64,7 +64,7 @@ func TestRejectedInABatch(t *testing.T) {
 			t.Errorf("acked %v", got)
 		}
 		r, e := s.changed(2)
-		if e[0].Cause != CauseReject || e[0].Reason != "bad" || e[1].Cause != CauseFailed || e[1].Reason != "down" {
+		if e[0].Cause != protocol.CauseReject || e[0].Reason != "bad" || e[1].Cause != protocol.CauseFailed || e[1].Reason != "down" {
 			t.Errorf("got %+v", e)
 		}
 		s.p.settled(r, protocol.SettleResult{}, protocol.SettleResult{})
@@ -76,7 +76,7 @@ func TestSessionReject(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		p, s, d := oneDelivery(t, b)
 		wait := going(func() error { return s.Reject(t.Context(), d, "bad") })
-		p.settled(p.expectChange(1, CauseReject, 0), protocol.SettleResult{})
+		p.settled(p.expectChange(1, protocol.CauseReject, 0), protocol.SettleResult{})
 		ok(t, wait())
 		_, err := s.ChangeInvisible(t.Context(), []Change{{Delivery: d, Cause: CauseReject, Invisible: time.Minute}})
 		wantErr(t, err, ErrInvalid)

@@ -51,7 +51,7 @@ func TestFailuresSayWhere(t *testing.T) {
 				var m protocol.FailRequest
 				r := s.expect(protocol.OpFail, &m)
 				place := fmt.Sprintf("handler_traceback_test.go:%d", line)
-				if e := m.Entries[0]; e.Cause != x.cause || e.Reason != x.text+" [at "+place+"]" {
+				if e := m.Entries[0]; e.Cause != protocol.Cause(x.cause) || e.Reason != x.text+" [at "+place+"]" {
 					t.Errorf("got %v with %q, want %v with %q at %s", e.Cause, e.Reason, x.cause, x.text, place)
 				}
 				if lines := strings.Split(m.Tracebacks[0], "\n"); len(lines) < 4 || !strings.HasSuffix(lines[1], place) {

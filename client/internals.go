@@ -52,7 +52,7 @@ func (c clientInternals) ShareWill(share clienthook.ShareSocket) {
 
 func (c clientInternals) IsUp() bool { return c.Owner.isUp() }
 
-func (c clientInternals) GroupRules(ctx context.Context, name string) (GroupRules, error) {
+func (c clientInternals) GroupRules(ctx context.Context, name string) (protocol.GroupRules, error) {
 	return c.Owner.groupRules(ctx, name)
 }
 
@@ -62,6 +62,10 @@ func (c clientInternals) HiddenGroups(ctx context.Context) (map[string]int, erro
 
 func (c clientInternals) MatchFilter(ctx context.Context, group, topic string, tags ...string) (matched []string, all int, err error) {
 	return c.Owner.matchFilter(ctx, group, topic, tags...)
+}
+
+func (c clientInternals) FindJobWithSteps(ctx context.Context, op protocol.Opcode, job JobRef) (m *MessageStatus, group string, err error) {
+	return c.Owner.findJobWithSteps(ctx, op, job)
 }
 
 func (c clientInternals) PollJob(ctx context.Context, job JobRef, await time.Duration) (JobView, error) {

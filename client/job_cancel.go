@@ -83,7 +83,7 @@ func (c *Client) cancelMessage(ctx context.Context, r *protocol.CancelRequest) (
 			return nil, err
 		}
 		if r.Group != "" && len(a.Groups) == 0 {
-			return nil, &StatusError{Op: protocol.OpCancel, Status: protocol.TopicNotFound, Message: fmt.Sprintf(
+			return nil, &StatusError{Op: Op(protocol.OpCancel), Status: StatusTopicNotFound, Message: fmt.Sprintf(
 				"the group %s does not read the topic %s; to bind it, run: leasemq group update %[1]s --topic %[2]s",
 				r.Group, a.Topic)}
 		}
@@ -114,7 +114,7 @@ type CancelQuery struct {
 // CancelMessages cancels the open jobs of a group that match q, including suspended ones. Running handlers are
 // cancelled with ErrCancelled. The call leaves dead letters, delayed messages and messages that are sent after it has
 // begun. It proceeds page by page like RetryNow, so a job can start or finish before its turn comes. To prevent that,
-// pause the group first. To cancel the delayed messages too, list them with DelayedPages and pass each to CancelJob.
+// pause the group first. To cancel the delayed messages too, list them with admin.ListDelayed and pass each to CancelJob.
 //
 // Errors: ErrNotAllowed if the user may not manage the group or look at one of the topics; a StatusError with
 // LIMIT_EXCEEDED if the broker cannot remember more cancelled jobs until consumers catch up; and those of DeadLetters.

@@ -112,42 +112,6 @@ func (c *Client) DeadLetters(ctx context.Context, group string, q DeadQuery) ite
 	}
 }
 
-// CountDead returns the number of a group's dead letters in one topic, or in all topics if topic is empty.
-func (c *Client) CountDead(ctx context.Context, group, topic string) (uint64, error) {
-	p := c.jobPages(protocol.OpListDead, group, DeadQuery{Topic: topic})
-	p.request.Page.Max = 1
-	_, err := p.ask(ctx)
-	return p.dead, err
-}
-
-// ShowDead returns a dead letter with its message and its attempts.
-//
-// Errors: ErrNotDead if no dead letter has this id; ErrNotAllowed if the user may not look at the group or the topic.
-func (c *Client) ShowDead(ctx context.Context, group string, id MessageID) (*DeadLetter, *AttemptHistory, error) {
-	// A list with messages skips hidden topics. Once the topic is known and named, the broker reports the missing
-	// right.
-	q := DeadQuery{ID: id, Messages: true}
-	if c.link.login.knowsUser() {
-		for letter, err := range c.DeadLetters(ctx, group, DeadQuery{ID: id}) {
-			if err != nil {
-				return nil, nil, err
-			}
-			q.Topic = letter.Topic
-		}
-	}
-	for letter, err := range c.DeadLetters(ctx, group, q) {
-		if err != nil {
-			return nil, nil, err
-		}
-		history, err := c.ShowAttempts(ctx, group, letter.Topic, letter.Queue, letter.Offset)
-		if err != nil {
-			return nil, nil, err
-		}
-		return letter, history, nil
-	}
-	return nil, nil, &StatusError{Op: protocol.OpListDead, Status: protocol.NotDead}
-}
-
 // DeadOptions configure RetryDead and DropDead. As BulkOptions, they apply to retrying and open jobs in the same way.
 type DeadOptions struct {
 	// DryRun only counts the matching dead letters.
@@ -302,7 +266,7 @@ func (r *bulkRun) noMatch(group string, id MessageID) error {
 		return fmt.Errorf("%w of group %s with the id %s matches", ErrNotRetrying, group, id)
 	}
 	message := fmt.Sprintf("no dead letter of group %s with the id %s matches", group, id)
-	return &StatusError{Op: r.op, Status: protocol.NotDead, Message: message}
+	return &StatusError{Op: Op(r.op), Status: StatusNotDead, Message: message}
 }
 
 // count counts the matching jobs in r.result, and returns the latest DiedAt among them. They replace the contents of
@@ -447,7 +411,7 @@ func (r *bulkRun) request(ctx context.Context, letters []listedJob) error {
 		case protocol.NotDead, protocol.Stale:
 			r.result.Gone++
 		default:
-			err = &StatusError{Op: r.op, Status: status}
+			err = &StatusError{Op: Op(r.op), Status: Status(status)}
 		}
 	}
 	return errors.Join(sendErr, err)

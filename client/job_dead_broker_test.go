@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/codec"
 )
 
@@ -77,11 +78,11 @@ func TestDeadLetterIsCopiedBeforeItIsRemoved(t *testing.T) {
 			_, err := r.ResetGroup(r.t.Context(), "billing", client.Latest(), client.ResetOptions{DropDead: true})
 			return err
 		},
-		"purge":        func(r *rejecter, _ client.MessageID) error { return r.PurgeTopic(r.t.Context(), "jobs") },
-		"topic delete": func(r *rejecter, _ client.MessageID) error { return r.DeleteTopic(r.t.Context(), "jobs") },
+		"purge":        func(r *rejecter, _ client.MessageID) error { return admin.PurgeTopic(r.t.Context(), r.Client, "jobs") },
+		"topic delete": func(r *rejecter, _ client.MessageID) error { return admin.DeleteTopic(r.t.Context(), r.Client, "jobs") },
 		"group delete": func(r *rejecter, _ client.MessageID) (err error) {
 			must(r.t, r.session.Close(r.t.Context()))
-			must(r.t, r.DeleteGroup(r.t.Context(), "billing"))
+			must(r.t, admin.DeleteGroup(r.t.Context(), r.Client, "billing"))
 			r.session, err = r.Register(r.t.Context(), "billing", client.RegisterOptions{Create: true})
 			return err
 		},
@@ -90,7 +91,7 @@ func TestDeadLetterIsCopiedBeforeItIsRemoved(t *testing.T) {
 			withRejecter(t, func(t *testing.T, r *rejecter) {
 				for range 20 {
 					must(t, remove(r, r.kill(client.Message{})))
-					if n, err := r.CountDead(t.Context(), "billing", ""); err != nil || n > 0 {
+					if n, err := admin.CountDead(t.Context(), r.Client, "billing", ""); err != nil || n > 0 {
 						t.Fatalf("%d dead letters are left: %v", n, err)
 					}
 				}

@@ -224,7 +224,7 @@ func TestDeadLettersOfAllPages(t *testing.T) {
 		var got []codec.MessageID
 		for letter, err := range c.DeadLetters(t.Context(), "billing", DeadQuery{}) {
 			ok(t, err)
-			got = append(got, letter.ID)
+			got = append(got, codec.MessageID(letter.ID))
 		}
 		if !slices.Equal(got, want) {
 			t.Errorf("%d letters are listed, not %d in their order", len(got), len(want))
@@ -239,10 +239,6 @@ func TestDeadLettersOfAllPages(t *testing.T) {
 				t.Errorf("%+v\nwant %+v", *letter, want)
 			}
 			break
-		}
-		n, err := c.CountDead(t.Context(), "billing", "bb")
-		if ok(t, err); n != 1250 {
-			t.Errorf("%d letters are counted", n)
 		}
 	})
 }
@@ -262,11 +258,11 @@ func TestDeadLettersThatAQueryMeans(t *testing.T) {
 			{DeadQuery{Topic: "bb", DiedBefore: minute(4)}, "0 1 2"},
 			{DeadQuery{Topic: "bb", DiedAfter: minute(28)}, "28 29"},
 			{DeadQuery{Key: "order-9"}, "9 9"},
-			{DeadQuery{ID: codec.NewMessageID(2, 18)}, "17"},
-			{DeadQuery{ID: codec.NewMessageID(1, 1)}, "0"},
-			{DeadQuery{ID: codec.NewMessageID(2, 18), Topic: "a"}, ""},
-			{DeadQuery{ID: codec.NewMessageID(2, 18), Kind: "0000000000000001"}, ""},
-			{DeadQuery{ID: codec.NewMessageID(3, 18)}, ""},
+			{DeadQuery{ID: MessageID(codec.NewMessageID(2, 18))}, "17"},
+			{DeadQuery{ID: MessageID(codec.NewMessageID(1, 1))}, "0"},
+			{DeadQuery{ID: MessageID(codec.NewMessageID(2, 18)), Topic: "a"}, ""},
+			{DeadQuery{ID: MessageID(codec.NewMessageID(2, 18)), Kind: "0000000000000001"}, ""},
+			{DeadQuery{ID: MessageID(codec.NewMessageID(3, 18))}, ""},
 			{DeadQuery{Topic: "a", Error: "kind 1", DiedAfter: minute(20), DiedBefore: minute(30), Key: "order-21"}, "21"},
 		} {
 			for _, unfound := range []bool{false, true} { // by its id: found at once, or by looking through all
@@ -308,9 +304,20 @@ func TestDeadLettersThatAQueryMeans(t *testing.T) {
 	})
 }
 
+func findDeadLetter(t *testing.T, c *Client, id MessageID) *DeadLetter {
+	t.Helper()
+	for letter, err := range c.DeadLetters(t.Context(), "billing", DeadQuery{ID: id, Messages: true}) {
+		ok(t, err)
+		return letter
+	}
+	t.Fatalf("no dead letter has the id %v", id)
+	return nil
+}
+
 func TestDeadLetterWithItsAttempts(t *testing.T) {
 	withDead(t, 30, []string{"a", "bb"}, func(t *testing.T, c *Client, d *deadStore) {
-		letter, history, err := c.ShowDead(t.Context(), "billing", codec.NewMessageID(2, 18))
+		letter := findDeadLetter(t, c, MessageID(codec.NewMessageID(2, 18)))
+		history, err := c.ShowAttempts(t.Context(), "billing", letter.Topic, letter.Queue, letter.Offset)
 		ok(t, err)
 		body, err := letter.Message.Body()
 		if ok(t, err); string(body) != "bb" || letter.Offset != 17 || letter.Message.Tag() != "tag" {
@@ -323,8 +330,6 @@ func TestDeadLetterWithItsAttempts(t *testing.T) {
 		if !slices.Equal(history.Attempts, want) || string(history.Checkpoint) != "row 7" {
 			t.Errorf("%+v", history)
 		}
-		_, _, err = c.ShowDead(t.Context(), "billing", codec.NewMessageID(3, 18))
-		wantErr(t, err, ErrNotDead)
 		_, err = c.ShowAttempts(t.Context(), "billing", "a", -1, 0)
 		wantErr(t, err, ErrInvalid)
 		_, err = c.ShowAttempts(t.Context(), "billing", "a b", 0, 0)
@@ -357,9 +362,8 @@ func TestDeadLetterIsFoundByIDWhileEarlierMessagesDie(t *testing.T) {
 				alive = alive[:len(alive)-1]
 			}
 		}
-		_, _, err := c.ShowDead(t.Context(), "billing", id)
-		ok(t, err)
-		_, err = c.RetryDead(t.Context(), "billing", DeadQuery{ID: id}, DeadOptions{})
+		findDeadLetter(t, c, id)
+		_, err := c.RetryDead(t.Context(), "billing", DeadQuery{ID: id}, DeadOptions{})
 		if ok(t, err); !slices.Equal(d.retried, []codec.MessageID{id}) {
 			t.Errorf("retried %v, want %v", d.retried, id)
 		}

@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"strings"
 	"time"
 
@@ -53,7 +52,7 @@ func (d *DelayedID) UnmarshalText(text []byte) error {
 	if err != nil {
 		return notDelayedID(string(text))
 	}
-	*d = DelayedID{binary.BigEndian.Uint64(handle), id}
+	*d = DelayedID{binary.BigEndian.Uint64(handle), MessageID(id)}
 	return nil
 }
 
@@ -182,105 +181,9 @@ func delayError(op protocol.Opcode, topic string, r *protocol.DelayResult) error
 	case protocol.AlreadyDelivered:
 		return &DeliveredError{Topic: topic, Queue: int(r.Queue), Offset: r.Offset, At: time.UnixMilli(int64(r.AtMs))}
 	case protocol.Unreadable:
-		return &StatusError{Op: op, Status: r.Status, Message: "the broker cannot read the message, so it is unchanged; a retry may succeed"}
+		return &StatusError{Op: Op(op), Status: Status(r.Status), Message: "the broker cannot read the message, so it is unchanged; a retry may succeed"}
 	}
-	return &StatusError{Op: op, Status: r.Status}
-}
-
-// DelayedInfo describes a delayed message in the result of Client.ListDelayed.
-type DelayedInfo struct {
-	ID       DelayedID
-	Queue    int
-	Due      time.Time
-	Calendar bool // whether the due time follows the broker's wall clock, as with DeliverAt
-	BornAt   time.Time
-	Bytes    int // size of its record in the log
-	Key      string
-	Tag      string // for a task, its name
-	// UniqueKey is Message.UniqueKey.
-	UniqueKey string
-}
-
-// ListDelayed returns a topic's delayed messages that are due at from or later, earliest first. A zero from selects
-// all. The argument most limits the list, and must be from 1 to 1,024. pending is the topic's total number of delayed
-// messages. Use DelayedPages for longer lists.
-func (c *Client) ListDelayed(ctx context.Context, topic string, from time.Time, most int) (list []DelayedInfo, pending uint64, err error) {
-	p := c.DelayedPages(topic, from)
-	p.listID = 0 // the broker need not remember a single page
-	list, err = p.Next(ctx, most)
-	return list, p.Pending, err
-}
-
-// DelayedPages iterates over the delayed messages of a topic. It is not safe for concurrent use.
-//
-// It returns each job once that stays delayed during the iteration, even if the job is rescheduled or replaced
-// meanwhile, and omits jobs that are sent later. A job that moves to an earlier time can come out of order. After a
-// restart of the broker, or a pause of 5 minutes, a job that has moved may be repeated or missed.
-type DelayedPages struct {
-	// Pending is the topic's total number of delayed messages at the last call of Next.
-	Pending uint64
-	// Tag and OrderKey, if set before the first call of Next, select the messages that have them.
-	Tag, OrderKey string
-
-	c       *Client
-	request protocol.ListDelayedRequest
-	listID  uint64
-	over    bool
-}
-
-// DelayedPages returns an iterator over a topic's delayed messages that are due at from or later, earliest first. A
-// zero from selects all.
-func (c *Client) DelayedPages(topic string, from time.Time) *DelayedPages {
-	p := &DelayedPages{c: c, request: protocol.ListDelayedRequest{Topic: topic}, listID: rand.Uint64() | 1}
-	if !from.IsZero() {
-		p.request.FromMs = uint64(max(from.UnixMilli(), 0))
-	}
-	return p
-}
-
-// DelayedMark is a position in a topic's list of delayed messages. It lets a program resume the list without keeping
-// the DelayedPages.
-type DelayedMark struct {
-	Due    time.Time // due time of the last message returned
-	Behind uint64    // distinguishes messages that are due in the same millisecond
-}
-
-// Mark returns the position after the messages that Next has returned. more is false at the end of the list.
-func (p *DelayedPages) Mark() (mark DelayedMark, more bool) {
-	return DelayedMark{time.UnixMilli(int64(p.request.FromMs)), p.request.Behind}, !p.over && p.request.Behind != 0
-}
-
-// DelayedPagesBehind returns an iterator that resumes a topic's list of delayed messages at a position from Mark.
-func (c *Client) DelayedPagesBehind(topic string, mark DelayedMark) *DelayedPages {
-	p := c.DelayedPages(topic, mark.Due)
-	p.request.Behind = mark.Behind
-	return p
-}
-
-// Next returns the next messages, or none at the end of the list. The argument most limits their number, and must be
-// from 1 to 1,024. While the broker repairs its index, Next may fail with the status UNREADABLE.
-func (p *DelayedPages) Next(ctx context.Context, most int) (list []DelayedInfo, err error) {
-	if p.over {
-		return nil, nil
-	}
-	p.request.Max = uint16(min(max(most, 0), protocol.MaxListDelayed+1))
-	var answer protocol.ListDelayedAnswer
-	find := protocol.FindDelayedRequest{Page: p.request, Tag: p.Tag, OrderKey: p.OrderKey, ListID: p.listID}
-	err = p.c.admin(ctx, protocol.OpFindDelayed, find.Validate(), &find, &answer)
-	if err != nil {
-		return nil, err
-	}
-	p.Pending, p.request.Behind, p.over = answer.Pending, answer.Next, answer.Next == 0
-	for i := range answer.Rows {
-		r := &answer.Rows[i]
-		p.request.FromMs = r.DueMs
-		list = append(list, DelayedInfo{
-			ID: DelayedID{r.Handle, r.MessageID}, Queue: int(r.Queue), Due: time.UnixMilli(int64(r.DueMs)), Calendar: r.Calendar,
-			BornAt: time.UnixMilli(int64(r.BornMs)), Bytes: int(r.Bytes), Key: r.Key, Tag: entryAt(answer.Tags, i),
-			UniqueKey: entryAt(answer.UniqueKeys, i),
-		})
-	}
-	return list, nil
+	return &StatusError{Op: Op(op), Status: Status(r.Status)}
 }
 
 // PeekDelayed reads a message that is still delayed, without changing it. Its Offset is 0, because it has no place in

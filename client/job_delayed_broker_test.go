@@ -9,6 +9,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -73,7 +74,7 @@ func TestPeekDelayedReadsOnlyPendingMessages(t *testing.T) {
 		found(now.ID, "moved")
 		time.Sleep(3 * time.Second)
 		missing("a ready message", soon)
-		check(c.PurgeTopic(ctx, "jobs"))
+		check(admin.PurgeTopic(ctx, c, "jobs"))
 		missing("a purged message", now.ID)
 	})
 }

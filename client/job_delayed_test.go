@@ -34,7 +34,7 @@ func TestDelaysThatAreRefused(t *testing.T) {
 }
 
 func TestNamesOfDelayedMessages(t *testing.T) {
-	want := DelayedID{0x195498030000002a, codec.NewMessageID(0x6553f100, 0xf80)}
+	want := DelayedID{0x195498030000002a, MessageID(codec.NewMessageID(0x6553f100, 0xf80))}
 	if s := want.String(); s != "195498030000002a-6553f100-0000000000000f80" {
 		t.Errorf("it is named %s", s)
 	}
@@ -58,7 +58,7 @@ func TestNamesOfDelayedMessages(t *testing.T) {
 func TestRecallTellsWhatTheBrokerSays(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		c, p := b.client(Options{})
-		ids := []DelayedID{{1, codec.NewMessageID(1, 64)}, {2, codec.NewMessageID(1, 128)}, {3, codec.NewMessageID(1, 192)}, {4, codec.NewMessageID(1, 256)}}
+		ids := []DelayedID{{1, MessageID(codec.NewMessageID(1, 64))}, {2, MessageID(codec.NewMessageID(1, 128))}, {3, MessageID(codec.NewMessageID(1, 192))}, {4, MessageID(codec.NewMessageID(1, 256))}}
 		wait := going(func() []error {
 			errs, err := c.recall(t.Context(), "orders", ids...)
 			ok(t, err)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/leasemq/leasemq/client/internal/answers"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -79,7 +80,7 @@ func endingOf(endings []protocol.Ending, i int, state protocol.GroupState) Endin
 	case state == protocol.GroupDead:
 		return EndingDead
 	}
-	return cmp.Or(endingName(entryAt(endings, i)), EndingUnknown)
+	return cmp.Or(endingName(answers.EntryAt(endings, i)), EndingUnknown)
 }
 
 func endingName(ending protocol.Ending) Ending {
@@ -129,7 +130,7 @@ type JobStatus struct {
 	SessionID  uint64 // the holder's session, for JobRunning
 	ConsumerID string // the holder's consumer id
 	// Paused reports whether the group is paused. PauseLeft is the remaining time, or 0 if the pause lasts until
-	// Client.ResumeGroup.
+	// admin.ResumeGroup.
 	Paused    bool
 	PauseLeft time.Duration
 	// Progress is the holder's latest note (Delivery.Progress), and ProgressAge is its age, or 0 if there is no note.
@@ -186,7 +187,7 @@ func (c *Client) findMessage(ctx context.Context, r *protocol.FindMessageRequest
 	}
 	var a protocol.FindMessageAnswer
 	if err := c.admin(ctx, protocol.OpFindMessage, r.Validate(), r, &a); err != nil {
-		if e, ok := errors.AsType[*StatusError](err); ok && e.Status == protocol.LimitExceeded && e.Detail == 0 {
+		if e, ok := errors.AsType[*StatusError](err); ok && e.Status == StatusLimitExceeded && e.Detail == 0 {
 			e.cause = ErrHandleNotFound // the broker has given up the search, which a repetition would not change
 		}
 		return nil, err
@@ -214,7 +215,7 @@ func (c *Client) findMessage(ctx context.Context, r *protocol.FindMessageRequest
 			SessionLosses: int(x.SessionLosses), Since: time.Duration(x.SinceMs) * time.Millisecond,
 			Left: time.Duration(x.LeftMs) * time.Millisecond, SessionID: x.Session, ConsumerID: x.ConsumerID, Paused: paused, PauseLeft: left,
 			Progress: x.Progress, ProgressAge: time.Duration(x.ProgressMs) * time.Millisecond,
-			Ending: endingOf(a.Endings, i, x.State), CountsUnknown: !entryAt(a.Counted, i),
+			Ending: endingOf(a.Endings, i, x.State), CountsUnknown: !answers.EntryAt(a.Counted, i),
 		})
 	}
 	return m, nil
@@ -368,7 +369,7 @@ const (
 	AttemptLost AttemptEnd = "lost"
 	// AttemptLate means that the attempt never started, because it could not start within Message.StartWithin.
 	AttemptLate AttemptEnd = "late"
-	// AttemptTaken means that an operator released the lease (Client.ReleaseLease), or that the broker released it
+	// AttemptTaken means that an operator released the lease (admin.ReleaseLease), or that the broker released it
 	// because the consumer was stalled. Only in the second case does the attempt have an error text.
 	AttemptTaken AttemptEnd = "released"
 	// AttemptPostponed means that the handler asked for a later attempt. Only a RetryingJob has this end.
@@ -424,23 +425,11 @@ func (c *Client) ShowAttempts(ctx context.Context, group, topic string, queue in
 	return h, nil
 }
 
-// attemptEnds maps the protocol's values to AttemptEnd. These are also the ErrorKinds that are not fingerprints.
-var attemptEnds = map[protocol.AttemptEnd]AttemptEnd{
-	0: AttemptUnknown, protocol.AttemptFailed: AttemptFailed, protocol.AttemptRejected: AttemptRejected,
-	protocol.AttemptExpired: AttemptExpired, protocol.AttemptLost: AttemptLost, protocol.AttemptTooLate: AttemptLate,
-	protocol.AttemptTaken: AttemptTaken, protocol.AttemptPostponed: AttemptPostponed,
-}
-
-func attemptEndOf(e protocol.AttemptEnd) AttemptEnd {
-	if end, known := attemptEnds[e]; known {
-		return end
-	}
-	return AttemptEnd(fmt.Sprint("end ", uint8(e))) // from a newer broker
-}
+func attemptEndOf(e protocol.AttemptEnd) AttemptEnd { return AttemptEnd(answers.AttemptEnd(e)) }
 
 // isEnd reports whether k is an AttemptEnd, which is the kind of an attempt without an error text.
 func isEnd(k ErrorKind) bool {
-	for _, end := range attemptEnds {
+	for _, end := range answers.AttemptEnds {
 		if ErrorKind(end) == k {
 			return true
 		}

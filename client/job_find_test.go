@@ -95,7 +95,7 @@ func TestSearchThatTheBrokerGivesUpIsFinalAndEndsNoWait(t *testing.T) {
 			})
 			p.answer(p.expect(protocol.OpFindMessage, nil), protocol.LimitExceeded, &protocol.ErrorBody{Detail: detail})
 			err := wait()
-			if e, ok := errors.AsType[*StatusError](err); !ok || e.Status != protocol.LimitExceeded || errors.Is(err, ErrHandleNotFound) != final {
+			if e, ok := errors.AsType[*StatusError](err); !ok || e.Status != StatusLimitExceeded || errors.Is(err, ErrHandleNotFound) != final {
 				t.Errorf("with the detail %d, the error is %v", detail, err)
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 )
 
@@ -64,7 +65,7 @@ func TestReleasedHandler(t *testing.T) {
 			got <- batch.Deliveries[0]
 		}()
 		synctest.Wait()
-		lease, err := c.ReleaseLease(t.Context(), "g", sent.ID, 0)
+		lease, err := admin.ReleaseLease(t.Context(), c, "g", sent.ID, 0)
 		if err != nil || lease.ConsumerID != "stuck" || lease.Held < 10*time.Second || lease.Held > 11*time.Second || lease.Left != 0 {
 			t.Fatalf("%+v, %v", lease, err)
 		}
@@ -75,16 +76,16 @@ func TestReleasedHandler(t *testing.T) {
 		if err := <-settled; err == nil {
 			t.Error("its ack has settled the message")
 		}
-		if _, err := c.ReleaseLease(t.Context(), "g", sent.ID, lease.Token); !errors.Is(err, client.ErrNotLeased) {
+		if _, err := admin.ReleaseLease(t.Context(), c, "g", sent.ID, lease.Token); !errors.Is(err, client.ErrNotLeased) {
 			t.Errorf("the lease that is over: %v", err)
 		}
 		if _, err := other.Ack(t.Context(), d); err != nil {
 			t.Error(err)
 		}
-		if _, err := c.ReleaseLease(t.Context(), "g", sent.ID, 0); !errors.Is(err, client.ErrNotLeased) {
+		if _, err := admin.ReleaseLease(t.Context(), c, "g", sent.ID, 0); !errors.Is(err, client.ErrNotLeased) {
 			t.Errorf("a message that is settled: %v", err)
 		}
-		if _, err := c.ReleaseLease(t.Context(), "g", client.MessageID{1}, 0); !errors.Is(err, client.ErrMessageNotFound) {
+		if _, err := admin.ReleaseLease(t.Context(), c, "g", client.MessageID{1}, 0); !errors.Is(err, client.ErrMessageNotFound) {
 			t.Errorf("a message that is not there: %v", err)
 		}
 	})
@@ -102,14 +103,14 @@ func TestExtendedHandler(t *testing.T) {
 		began := time.Now()
 		cause, _, _ := stuck(t, c, sent.ID, client.ConsumerOptions{NoRenewals: true, Invisible: 20 * time.Second})
 		time.Sleep(15 * time.Second)
-		lease, err := c.ExtendLease(t.Context(), "g", sent.ID, 0, 10*time.Minute, false)
+		lease, err := admin.ExtendLease(t.Context(), c, "g", sent.ID, 0, 10*time.Minute, false)
 		if err != nil || lease.Left < 10*time.Minute || lease.Left > 10*time.Minute+6*time.Second {
 			t.Fatalf("%+v, %v", lease, err)
 		}
-		if _, err := c.ExtendLease(t.Context(), "g", sent.ID, 0, 6*time.Hour, false); !errors.Is(err, client.ErrRenewLimit) {
+		if _, err := admin.ExtendLease(t.Context(), c, "g", sent.ID, 0, 6*time.Hour, false); !errors.Is(err, client.ErrRenewLimit) {
 			t.Errorf("beyond the rules: %v", err)
 		}
-		if _, err := c.ExtendLease(t.Context(), "g", sent.ID, 0, 7*time.Hour, true); !errors.Is(err, client.ErrInvalid) {
+		if _, err := admin.ExtendLease(t.Context(), c, "g", sent.ID, 0, 7*time.Hour, true); !errors.Is(err, client.ErrInvalid) {
 			t.Errorf("beyond what is possible: %v", err)
 		}
 		err = <-cause
@@ -131,7 +132,7 @@ func TestLeasesInOrder(t *testing.T) {
 		}
 		defer s.Close(t.Context())
 		const n = 2500
-		want := map[client.LeaseOrder][]client.MessageID{}
+		want := map[admin.LeaseOrder][]client.MessageID{}
 		for held := 0; held < n; {
 			var batch []*client.Message
 			for i := range min(250, n-held) {
@@ -147,16 +148,16 @@ func TestLeasesInOrder(t *testing.T) {
 					t.Fatal(err)
 				}
 				for _, d := range x.Deliveries {
-					want[client.LeasesByHeld] = append(want[client.LeasesByHeld], d.ID)
+					want[admin.LeasesByHeld] = append(want[admin.LeasesByHeld], d.ID)
 				}
 				got += len(x.Deliveries)
 			}
 			held += len(batch)
 		}
-		newest := want[client.LeasesByHeld][n-250:]
-		for sort, among := range map[client.LeaseOrder][]client.MessageID{client.LeasesByHeld: want[client.LeasesByHeld][:250], client.LeasesByRemaining: newest} {
+		newest := want[admin.LeasesByHeld][n-250:]
+		for sort, among := range map[admin.LeaseOrder][]client.MessageID{admin.LeasesByHeld: want[admin.LeasesByHeld][:250], admin.LeasesByRemaining: newest} {
 			count := 0
-			for x, err := range c.Leases(t.Context(), "g", client.LeaseQuery{Sort: sort, Max: 250}) {
+			for x, err := range admin.Leases(t.Context(), c, "g", admin.LeaseQuery{Sort: sort, Max: 250}) {
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -169,7 +170,7 @@ func TestLeasesInOrder(t *testing.T) {
 			}
 		}
 		count := 0
-		for _, err := range c.Leases(t.Context(), "g", client.LeaseQuery{}) {
+		for _, err := range admin.Leases(t.Context(), c, "g", admin.LeaseQuery{}) {
 			if count++; err != nil {
 				t.Fatal(err)
 			}
@@ -177,8 +178,8 @@ func TestLeasesInOrder(t *testing.T) {
 		if all, err := plumbing.CountLeases(t.Context(), c, "g", ""); count != n || all != n || err != nil {
 			t.Errorf("%d leases are listed, %d counted, %v", count, all, err)
 		}
-		for _, q := range []client.LeaseQuery{{Sort: "size"}, {Max: -1}, {HeldFor: -1}} {
-			for _, err := range c.Leases(t.Context(), "g", q) {
+		for _, q := range []admin.LeaseQuery{{Sort: "size"}, {Max: -1}, {HeldFor: -1}} {
+			for _, err := range admin.Leases(t.Context(), c, "g", q) {
 				if !errors.Is(err, client.ErrInvalid) {
 					t.Errorf("%+v: %v", q, err)
 				}
@@ -208,15 +209,15 @@ func TestFencedConsumer(t *testing.T) {
 		if len(list) != 1 || list[0].Group != "g" || list[0].ConsumerID != "w" || list[0].Leases != 1 || list[0].Age < 90*time.Second || list[0].Oldest < 90*time.Second || list[0].Silent > 10*time.Second {
 			t.Fatalf("%+v", list)
 		}
-		fenced, err := c.FenceSession(t.Context(), "g", list[0].ID)
-		if err != nil || *fenced != (client.FencedSession{Group: "g", ConsumerID: "w", Leases: 1}) {
+		fenced, err := admin.FenceSession(t.Context(), c, "g", list[0].ID)
+		if err != nil || *fenced != (admin.FencedSession{Group: "g", ConsumerID: "w", Leases: 1}) {
 			t.Fatalf("%+v, %v", fenced, err)
 		}
 		<-cause
 		if err := <-ended; !errors.Is(err, client.ErrSessionFenced) {
 			t.Errorf("Run ends with %v", err)
 		}
-		if _, err := c.FenceSession(t.Context(), "", list[0].ID); !errors.Is(err, client.ErrSessionFenced) {
+		if _, err := admin.FenceSession(t.Context(), c, "", list[0].ID); !errors.Is(err, client.ErrSessionFenced) {
 			t.Errorf("the second time: %v", err)
 		}
 	})

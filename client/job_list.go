@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/leasemq/leasemq/client/internal/answers"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -154,7 +155,7 @@ func (p *jobPages) next(ctx context.Context) ([]listedJob, error) {
 	var page []listedJob
 	for i := range answer.Rows {
 		x := deadLetter(&answer.Rows[i].DeadLetter)
-		x.Tag = entryAt(answer.Tags, i)
+		x.Tag = answers.EntryAt(answer.Tags, i)
 		fits := p.fits(&x)
 		if fits && p.request.Page.Bodies {
 			x.Message = new(StoredMessage)
@@ -229,15 +230,7 @@ func (p *jobPages) ask(ctx context.Context) (*protocol.ListOpenAnswer, error) {
 
 // within returns the context for one request, limited by AnswerWithin.
 func (q *DeadQuery) within(ctx context.Context) (context.Context, context.CancelFunc) {
-	return answerWithin(ctx, q.AnswerWithin)
-}
-
-// answerWithin returns ctx with the timeout within, or unchanged if within is 0.
-func answerWithin(ctx context.Context, within time.Duration) (context.Context, context.CancelFunc) {
-	if within <= 0 {
-		return ctx, func() {}
-	}
-	return context.WithTimeout(ctx, within)
+	return answers.Within(ctx, q.AnswerWithin)
 }
 
 func (p *jobPages) fits(x *DeadLetter) bool {

@@ -10,60 +10,9 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// This file lists and repairs the steps of a job from outside its handler.
-
-// ErrStepNotFound means that a job has no stored step with the given name.
-var ErrStepNotFound = errors.New("leasemq: step not found")
-
-// StepsOfJob is like ListSteps, but finds the job and its group as Signal does. A job that has not started has no steps.
-//
-// Errors: those of ListSteps; ErrMessageNotFound, also if job.Tag cannot be checked any more; ErrInvalid if several groups
-// could be meant.
-func (c *Client) StepsOfJob(ctx context.Context, job JobRef) (JobSteps, error) {
-	return c.ListSteps(ctx, StepsOptions{Job: job})
-}
-
-// StepsOfJob calls Client.StepsOfJob.
+// StepsOfJob calls Client.ListSteps for all steps of a job.
 func (p *Producer) StepsOfJob(ctx context.Context, job JobRef) (JobSteps, error) {
-	return p.client.StepsOfJob(ctx, job)
-}
-
-// RetryFromStep retries a dead job after forgetting one of its steps, all steps that were stored after it, and the signals
-// that they have read. Their unfinished awaited children are cancelled. The steps that run afterwards get new idempotency
-// keys, so the effect of a forgotten step can happen twice. StepsOptions.Forgotten lists those steps beforehand. The user
-// needs the rights to look at the job and to manage its group.
-//
-// Errors: those of StepsOfJob; ErrNotDead; ErrStepNotFound; ErrOutcomeUnknown if the answer was lost.
-func (c *Client) RetryFromStep(ctx context.Context, job JobRef, step string) error {
-	if err := protocol.CheckStepName(step); err != nil {
-		return refused(protocol.OpResumeJob, err)
-	}
-	resumed, err := c.resumeJob(ctx, job, step)
-	if err == nil && !resumed {
-		return fmt.Errorf("%w: the job has stored no step %q", ErrStepNotFound, step)
-	}
-	return err
-}
-
-// Wake ends the open sleeps of a job, which then continues. woken is false if it has none. The user needs the same rights
-// as for RetryFromStep.
-//
-// Errors: those of StepsOfJob; ErrOutcomeUnknown if the answer was lost.
-func (c *Client) Wake(ctx context.Context, job JobRef) (woken bool, err error) {
-	return c.resumeJob(ctx, job, "")
-}
-
-func (c *Client) resumeJob(ctx context.Context, job JobRef, fromStep string) (resumed bool, err error) {
-	m, group, err := c.findJobWithSteps(ctx, protocol.OpResumeJob, job)
-	if err != nil || group == "" {
-		return false, err
-	}
-	r := &protocol.ResumeJobRequest{
-		Group: group, Topic: m.Topic, Queue: uint16(m.Queue), Offset: m.Offset, MessageID: m.ID, FromStep: fromStep,
-	}
-	var a protocol.ResumeJobAnswer
-	err = c.admin(ctx, protocol.OpResumeJob, r.Validate(), r, &a)
-	return a.Resumed, err
+	return p.client.ListSteps(ctx, StepsOptions{Job: job})
 }
 
 // findJobWithSteps returns the message of a job and its group. group is empty if no group can have started the job.
@@ -101,3 +50,39 @@ func (c *Client) findJobWithSteps(ctx context.Context, op protocol.Opcode, job J
 	}
 	return m, m.Groups[0].Group, nil
 }
+
+// StepKind says what a Step is.
+type StepKind uint8
+
+// The kinds of steps.
+const (
+	StepRun    = StepKind(protocol.StepRun)    // the value or the failure of a function
+	StepSleep  = StepKind(protocol.StepSleep)  // a pause
+	StepWait   = StepKind(protocol.StepWait)   // a wait for a signal
+	StepSend   = StepKind(protocol.StepSend)   // a child that is not awaited
+	StepGather = StepKind(protocol.StepGather) // a wait for children
+	StepChild  = StepKind(protocol.StepChild)  // one child of the StepGather of the same name
+	StepSignal = StepKind(protocol.StepSignal) // a value from outside the job
+	StepRewind = StepKind(protocol.StepRewind) // an operator has retried the job from the step with this name
+)
+
+// String returns the name of the kind, as the leasemq command shows it.
+func (k StepKind) String() string { return protocol.StepKind(k).String() }
+
+// StepState says how far a Step has come.
+type StepState uint8
+
+// The states of steps.
+const (
+	StepOpen      = StepState(protocol.StepOpen) // it waits for its time, its signal or its children
+	StepDone      = StepState(protocol.StepDone)
+	StepFailed    = StepState(protocol.StepFailed)    // the function or a child has failed; a retry can reopen the step
+	StepClosed    = StepState(protocol.StepClosed)    // like StepFailed, but the job has made the failure final
+	StepTimedOut  = StepState(protocol.StepTimedOut)  // its time-out was saved first
+	StepLost      = StepState(protocol.StepLost)      // its record is damaged, or the result of the child was discarded
+	StepExpired   = StepState(protocol.StepExpired)   // the job has finished, and retention has deleted the step's record
+	StepCancelled = StepState(protocol.StepCancelled) // the step was still open when the job finished
+)
+
+// String returns the name of the state, as the leasemq command shows it.
+func (s StepState) String() string { return protocol.StepState(s).String() }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/leasemq/leasemq/client/internal/answers"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -23,7 +24,7 @@ type SuspendedJob struct {
 
 	// Step is the name of the step that waits. It is empty if the user may not look at the topic.
 	Step   string
-	Kind   StepKind      // protocol.StepSleep, StepWait or StepGather
+	Kind   StepKind      // StepSleep, StepWait or StepGather
 	Left   time.Duration // of the step's sleep or time-out; 0 if it has none
 	Signal string        // the name of the signal that a wait takes; otherwise empty
 }
@@ -40,7 +41,7 @@ type SuspendedQuery struct {
 func (c *Client) SuspendedJobs(ctx context.Context, group string, q SuspendedQuery) iter.Seq2[*SuspendedJob, error] {
 	return func(yield func(*SuspendedJob, error) bool) {
 		// The backlog saves a scan of all open jobs if none is suspended.
-		within, cancel := answerWithin(ctx, q.AnswerWithin)
+		within, cancel := answers.Within(ctx, q.AnswerWithin)
 		rows, err := c.Backlog(within, BacklogFilter{Group: group, Topic: q.Topic})
 		if cancel(); err != nil {
 			yield(nil, err)
@@ -55,9 +56,9 @@ func (c *Client) SuspendedJobs(ctx context.Context, group string, q SuspendedQue
 			}
 			job := &SuspendedJob{
 				ID: x.ID, Topic: x.Topic, Queue: x.Queue, Offset: x.Offset, Key: x.Key, Tag: x.Tag, BornAt: x.BornAt,
-				SuspendedAt: x.DiedAt, Step: x.awaited.Name, Kind: x.awaited.Kind, Left: x.left,
+				SuspendedAt: x.DiedAt, Step: x.awaited.Name, Kind: StepKind(x.awaited.Kind), Left: x.left,
 			}
-			if job.Kind == protocol.StepWait {
+			if job.Kind == StepWait {
 				job.Signal = cmp.Or(x.signal, job.Step)
 			}
 			if !yield(job, nil) {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -151,7 +152,7 @@ func (f *follower) stillWaits(t *testing.T) {
 
 func statOf(t *testing.T, c *client.Client, name string) uint64 {
 	t.Helper()
-	stats, err := c.Stats(t.Context())
+	stats, err := admin.Stats(t.Context(), c)
 	mustSucceed(t, err)
 	for _, x := range stats {
 		if x.Name == name {
@@ -301,15 +302,15 @@ func TestWaitLearnsOfEveryEndingAtOnce(t *testing.T) {
 			f.endsAs(t, client.EndingCancelled)
 		},
 		"purge": func(t *testing.T, c *client.Client, _ client.JobRef, f *follower) {
-			mustSucceed(t, c.PurgeTopic(t.Context(), "jobs"))
+			mustSucceed(t, admin.PurgeTopic(t.Context(), c, "jobs"))
 			f.endsAs(t, client.EndingDropped)
 		},
 		"delete the topic": func(t *testing.T, c *client.Client, _ client.JobRef, f *follower) {
-			mustSucceed(t, c.DeleteTopic(t.Context(), "jobs"))
+			mustSucceed(t, admin.DeleteTopic(t.Context(), c, "jobs"))
 			f.fails(t, client.ErrTopicNotFound, "deleted")
 		},
 		"delete the group": func(t *testing.T, c *client.Client, _ client.JobRef, f *follower) {
-			mustSucceed(t, c.DeleteGroup(t.Context(), "g"))
+			mustSucceed(t, admin.DeleteGroup(t.Context(), c, "g"))
 			f.fails(t, client.ErrGroupNotFound, "deleted")
 		},
 		"recall": func(t *testing.T, c *client.Client, _ client.JobRef, _ *follower) {

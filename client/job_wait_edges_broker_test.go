@@ -11,6 +11,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -141,7 +142,7 @@ func TestAResultComesWithTheNumberOfAttempts(t *testing.T) {
 
 func TestAnAbandonedWaitIsFreedAtOnce(t *testing.T) {
 	inHouse(t, func(t *testing.T, h *house) {
-		shop, root := h.shopWithLimits(client.UserLimit{Number: protocol.LimitUnderWay, Value: 3})
+		shop, root := h.shopWithLimits(admin.UserLimit{Number: protocol.LimitUnderWay, Value: 3})
 		defer shop.Close()
 		defer root.Close()
 		job := sendJob(t, root, client.Message{})
@@ -164,7 +165,7 @@ func TestAnAbandonedWaitIsFreedAtOnce(t *testing.T) {
 
 func TestFollowingAJobDoesNotUseUpTheRateOfItsUser(t *testing.T) {
 	inHouse(t, func(t *testing.T, h *house) {
-		shop, root := h.shopWithLimits(client.UserLimit{Number: protocol.LimitRequests, Value: 5})
+		shop, root := h.shopWithLimits(admin.UserLimit{Number: protocol.LimitRequests, Value: 5})
 		defer shop.Close()
 		defer root.Close()
 		job := sendJob(t, root, client.Message{})

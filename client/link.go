@@ -270,7 +270,7 @@ func (l *link) withdraw(c *call) {
 
 func (l *link) fits(c *call) error {
 	if n, limit := len(c.frame.b), l.limits.Load().frame; n > limit {
-		return &StatusError{Op: c.op(), Status: protocol.TooLarge, Detail: uint64(limit),
+		return &StatusError{Op: Op(c.op()), Status: StatusTooLarge, Detail: uint64(limit),
 			Message: fmt.Sprintf("frame of %d bytes, limit %d", n, limit)}
 	}
 	return nil

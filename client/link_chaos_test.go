@@ -97,7 +97,7 @@ func randomLosses(t *testing.T, b *fakeBroker, rnd *rand.Rand) {
 		})
 		all.Go(func() {
 			for range 100 {
-				_, err := c.Stats(t.Context())
+				_, err := c.stats(t.Context())
 				ok(t, err)
 			}
 		})

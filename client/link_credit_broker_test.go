@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 // farConn has what is written on its way for a while: so much that many requests are.
@@ -59,7 +60,7 @@ func (f *farConn) Close() error {
 }
 
 // shopWithLimits returns a client of the user shop, which has limits, and one of the user root.
-func (h *house) shopWithLimits(limits ...client.UserLimit) (shop, root *client.Client) {
+func (h *house) shopWithLimits(limits ...admin.UserLimit) (shop, root *client.Client) {
 	h.t.Helper()
 	h.addUser("root", rootPassword)
 	h.addUser("shop", shopPassword, "manage topic:*", "manage group:*")
@@ -74,7 +75,7 @@ func (h *house) shopWithLimits(limits ...client.UserLimit) (shop, root *client.C
 	if err := shop.CreateTopicWith(h.t.Context(), "jobs", client.TopicOptions{Queues: 1}); err != nil {
 		h.t.Fatal(err)
 	}
-	if err := root.SetLimits(h.t.Context(), "shop", limits...); err != nil {
+	if err := admin.SetLimits(h.t.Context(), root, "shop", limits...); err != nil {
 		h.t.Fatal(err)
 	}
 	return shop, root
@@ -84,13 +85,13 @@ func (h *house) shopWithLimits(limits ...client.UserLimit) (shop, root *client.C
 // as the limit says.
 func TestThrottledSends(t *testing.T) {
 	for _, x := range []struct {
-		limit client.UserLimit
+		limit admin.UserLimit
 		sends int
 		bytes int
 		took  time.Duration // beyond the first second's worth
 	}{
-		{client.UserLimit{Number: client.LimitBytes, Value: 1 << 20}, 4000, 1000, 3 * time.Second},
-		{client.UserLimit{Number: client.LimitRequests, Value: 20}, 2000, 10_000, 15 * time.Second},
+		{admin.UserLimit{Number: admin.LimitBytes, Value: 1 << 20}, 4000, 1000, 3 * time.Second},
+		{admin.UserLimit{Number: admin.LimitRequests, Value: 20}, 2000, 10_000, 15 * time.Second},
 	} {
 		t.Run(x.limit.String(), func(t *testing.T) {
 			inHouse(t, func(t *testing.T, h *house) {
@@ -154,7 +155,7 @@ func TestThrottledSends(t *testing.T) {
 // others.
 func TestThrottledCallEndsWithItsContext(t *testing.T) {
 	inHouse(t, func(t *testing.T, h *house) {
-		shop, root := h.shopWithLimits(client.UserLimit{Number: client.LimitRequests, Value: 1})
+		shop, root := h.shopWithLimits(admin.UserLimit{Number: admin.LimitRequests, Value: 1})
 		defer root.Close()
 		defer shop.Close()
 		if _, err := shop.ListTopics(t.Context()); err != nil {
@@ -179,7 +180,7 @@ func TestThrottledCallEndsWithItsContext(t *testing.T) {
 // A worker whose user is above a limit loses no session and runs no job twice.
 func TestConsumerWithLimits(t *testing.T) {
 	inHouse(t, func(t *testing.T, h *house) {
-		shop, root := h.shopWithLimits(client.UserLimit{Number: client.LimitRequests, Value: 3})
+		shop, root := h.shopWithLimits(admin.UserLimit{Number: admin.LimitRequests, Value: 3})
 		defer root.Close()
 		defer shop.Close()
 		p := root.Producer(client.ProducerOptions{})

@@ -17,6 +17,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/config/certificate"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/netserver"
@@ -240,7 +241,7 @@ func TestLoginByCertificate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := first.AddUser(ctx, "root", "r00t"); err != nil {
+	if err := admin.AddUser(ctx, first, "root", "r00t", nil); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := dial(secure, client.Options{TLS: s.trusting(s.authority)}); !errors.Is(err, client.ErrLoginFailed) || !strings.Contains(err.Error(), "common name") {
@@ -250,7 +251,7 @@ func TestLoginByCertificate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := root.AddUser(ctx, "worker", "not used", client.UserRight{Actions: protocol.MayManage, Of: protocol.NamesOfTopics, Pattern: "orders"}); err != nil {
+	if err := admin.AddUser(ctx, root, "worker", "not used", nil, admin.UserRight{Actions: protocol.MayManage, Of: protocol.NamesOfTopics, Pattern: "orders"}); err != nil {
 		t.Fatal(err)
 	}
 	worker, err := dial(secure, client.Options{TLS: s.trusting(s.authority)})

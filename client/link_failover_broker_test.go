@@ -13,6 +13,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -43,7 +44,7 @@ func TestARequestOfAnOlderConnectionTakesNoEffect(t *testing.T) {
 		defer first.Close()
 		h.sendFrom(c, "jobs", 0, 1)
 		h.server.Hold(brokertest.ToBroker, protocol.OpPurgeTopic)
-		if err := c.PurgeTopic(ctx, "jobs"); !errors.Is(err, client.ErrOutcomeUnknown) {
+		if err := admin.PurgeTopic(ctx, c, "jobs"); !errors.Is(err, client.ErrOutcomeUnknown) {
 			t.Fatalf("the purge has ended with %v", err)
 		}
 		h.sendFrom(c, "jobs", 1, 5)
@@ -101,7 +102,7 @@ func TestCloseDiscardsAChangeThatWasGivenUp(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := c.PurgeTopic(ctx, "jobs"); !errors.Is(err, client.ErrOutcomeUnknown) {
+	if err := admin.PurgeTopic(ctx, c, "jobs"); !errors.Is(err, client.ErrOutcomeUnknown) {
 		t.Errorf("the purge has ended with %v", err)
 	}
 	c.Close()

@@ -139,7 +139,7 @@ func TestFirstAnswerAfterAFailover(t *testing.T) {
 				f.fail("c:1", closesAtOnce)
 				began := time.Now()
 				time.AfterFunc(2500*time.Millisecond, func() { f.failures.Delete("c:1") })
-				wait := going(func() error { _, err := c.Members(t.Context()); return err })
+				wait := going(func() error { _, err := c.members(t.Context()); return err })
 				leader.expect(protocol.OpListMembers, nil)
 				if name == "refuses" || name == "closes at once" {
 					leader.close()
@@ -163,7 +163,7 @@ func TestProbesKeepASlowLeader(t *testing.T) {
 		p := b.accept()
 		time.Sleep(time.Minute)
 		p.quiet() // an idle connection is not probed
-		wait := going(func() error { _, err := c.Members(t.Context()); return err })
+		wait := going(func() error { _, err := c.members(t.Context()); return err })
 		r := p.expect(protocol.OpListMembers, nil)
 		for range 10 {
 			p.answer(p.expect(protocol.OpHello, nil), protocol.OK, &b.hello)
@@ -380,7 +380,7 @@ func TestACallIsRepeatedOnlyAtTheNewLeader(t *testing.T) {
 		c, err := f.connect("a:1,b:1,c:1")
 		ok(t, err)
 		old := b.onlyOpenPeer()
-		wait := going(func() error { _, err := c.Members(t.Context()); return err })
+		wait := going(func() error { _, err := c.members(t.Context()); return err })
 		old.expect(protocol.OpListMembers, nil)
 		b.set(func() { b.helloAt = helloChanges{"a:1": asFollower, "b:1": asFollower} })
 		old.close()

@@ -9,9 +9,8 @@ import (
 	"strings"
 	"sync"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
+	"github.com/leasemq/leasemq/client/internal/scramclient"
 	"github.com/leasemq/leasemq/internal/config/secretfile"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/xdg-go/scram"
@@ -87,19 +86,19 @@ type authenticator struct {
 
 // loginError returns the error for a login that would fail again with the same credentials.
 func loginError(status protocol.Status, message string, cause error) error {
-	return &StatusError{Op: protocol.OpLogin, Status: status, Message: message, cause: cause}
+	return &StatusError{Op: Op(protocol.OpLogin), Status: Status(status), Message: message, cause: cause}
 }
 
 // loginRefused reports whether err is a loginError, or the broker's refusal of a login.
 func loginRefused(err error) bool {
 	e, ok := errors.AsType[*StatusError](err)
-	return ok && (e.Status == protocol.LoginRequired || e.Status == protocol.LoginFailed)
+	return ok && (e.Status == StatusLoginRequired || e.Status == StatusLoginFailed)
 }
 
 // loginLimited reports whether err is the broker's temporary refusal of a login after too many wrong passwords.
 func loginLimited(err error) bool {
 	e, ok := errors.AsType[*StatusError](err)
-	return ok && e.Op == protocol.OpLogin && e.Status == protocol.Internal
+	return ok && protocol.Opcode(e.Op) == protocol.OpLogin && e.Status == StatusInternal
 }
 
 // conversation gets the credentials from Login, and starts a SCRAM exchange. It also returns the user name.
@@ -122,7 +121,7 @@ func (a *authenticator) conversation(ctx context.Context) (*scram.ClientConversa
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.scram == nil || a.user != user || a.password != password {
-		if a.scram, err = newScram(user, password); err != nil {
+		if a.scram, err = scramclient.New(user, password); err != nil {
 			return nil, user, loginError(protocol.LoginFailed, err.Error(), nil)
 		}
 		a.user, a.password = user, password
@@ -132,24 +131,6 @@ func (a *authenticator) conversation(ctx context.Context) (*scram.ClientConversa
 
 // errNoUser means that the broker requires a login, and the client has no user name.
 var errNoUser = errors.New("the broker requires a login: set Options.Login, or " + userEnv + " and " + passwordFileEnv)
-
-// newScram returns the SCRAM client for a user and a password. Its errors do not contain the password.
-func newScram(user, password string) (*scram.Client, error) {
-	if c, err := scram.SHA256.NewClient(user, password, ""); err == nil {
-		return c, nil
-	}
-	// SASLprep also rejects ordinary text: characters newer than Unicode 3.2, such as emoji, and right-to-left letters
-	// next to digits or Latin letters. Such a password is used unchanged, as PostgreSQL does.
-	for _, x := range [...]struct{ what, text string }{{"user name", user}, {"password", password}} {
-		switch {
-		case !utf8.ValidString(x.text):
-			return nil, fmt.Errorf("the %s is not valid UTF-8", x.what)
-		case strings.ContainsFunc(x.text, unicode.IsControl):
-			return nil, fmt.Errorf("the %s contains control characters, such as a tab or a line break", x.what)
-		}
-	}
-	return scram.SHA256.NewClientUnprepped(user, password, "")
-}
 
 // knowsUser reports whether the client has a Login or a certificate to log in with.
 func (a *authenticator) knowsUser() bool { return a.login != nil || a.certificate }
@@ -308,7 +289,7 @@ func (l *link) logInAgain(c *conn) {
 			return
 		}
 		// A GOODBYE may have the status of a refusal, but says nothing about the password that was tried.
-		if e, ok := errors.AsType[*StatusError](err); !loginRefused(err) || ok && e.Op == protocol.OpGoodbye {
+		if e, ok := errors.AsType[*StatusError](err); !loginRefused(err) || ok && protocol.Opcode(e.Op) == protocol.OpGoodbye {
 			c.fail(err)
 			return
 		}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	_ "github.com/leasemq/leasemq/internal/testing/fastlogin"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
@@ -45,9 +46,9 @@ func (h *house) as(user, password string) *client.Client {
 
 func (h *house) addUser(name, password string, rights ...string) {
 	h.t.Helper()
-	var list []client.UserRight
+	var list []admin.UserRight
 	for _, text := range rights {
-		x, err := client.ParseRight(text)
+		x, err := admin.ParseRight(text)
 		if err != nil {
 			h.t.Fatal(err)
 		}
@@ -58,7 +59,7 @@ func (h *house) addUser(name, password string, rights ...string) {
 		h.t.Fatal(err)
 	}
 	defer c.Close()
-	if err := c.AddUser(h.t.Context(), name, password, list...); err != nil {
+	if err := admin.AddUser(h.t.Context(), c, name, password, nil, list...); err != nil {
 		h.t.Fatal(err)
 	}
 }
@@ -214,7 +215,7 @@ func userWhileOthersWork(t *testing.T, user, password string, late time.Duration
 			})
 		}
 		time.Sleep(20 * time.Millisecond)
-		if err := stranger.AddUser(ctx, "root", rootPassword); err != nil {
+		if err := admin.AddUser(ctx, stranger, "root", rootPassword, nil); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(late)
@@ -276,7 +277,7 @@ func TestPasswordChangedWhileConnected(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer c.Close()
-		if err := c.SetPassword(ctx, "shop", "an0ther"); err != nil {
+		if err := admin.SetPassword(ctx, c, "shop", "an0ther"); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := c.ListTopics(ctx); err != nil {
@@ -308,7 +309,7 @@ func TestUsersOfAClient(t *testing.T) {
 	inHouse(t, func(t *testing.T, h *house) {
 		ctx := t.Context()
 		c, _ := h.process()
-		if users, err := c.Users(ctx); err != nil || len(users) != 0 {
+		if users, err := admin.Users(ctx, c); err != nil || len(users) != 0 {
 			t.Errorf("%v, %v", users, err)
 		}
 		c.Close()
@@ -319,7 +320,7 @@ func TestUsersOfAClient(t *testing.T) {
 		defer root.Close()
 		shown := func() string {
 			t.Helper()
-			users, err := root.Users(ctx)
+			users, err := admin.Users(ctx, root)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -328,23 +329,23 @@ func TestUsersOfAClient(t *testing.T) {
 		if got := shown(); got != "[{guest [] []} {root [manage *] []} {shop [send topic:orders consume group:billing] []}]" {
 			t.Error(got)
 		}
-		look, _ := client.ParseRight("look *")
-		if err := errors.Join(root.SetRights(ctx, "shop", look), root.DeleteUser(ctx, "guest"),
-			root.SetLimits(ctx, "shop", client.UserLimit{Number: client.LimitTopics, Value: 5}, client.UserLimit{Number: client.LimitBytes, Value: 1 << 20})); err != nil {
+		look, _ := admin.ParseRight("look *")
+		if err := errors.Join(admin.SetRights(ctx, root, "shop", look), admin.DeleteUser(ctx, root, "guest"),
+			admin.SetLimits(ctx, root, "shop", admin.UserLimit{Number: admin.LimitTopics, Value: 5}, admin.UserLimit{Number: admin.LimitBytes, Value: 1 << 20})); err != nil {
 			t.Fatal(err)
 		}
 		if got := shown(); got != "[{root [manage *] []} {shop [look *] [bytes=1MB topics=5]}]" {
 			t.Error(got)
 		}
 		for what, x := range map[string]struct{ got, want error }{
-			"an unknown user":          {root.SetRights(ctx, "guest"), client.ErrUserNotFound},
-			"a user that exists":       {root.AddUser(ctx, "shop", "x"), client.ErrUserExists},
-			"the last who may do all":  {root.DeleteUser(ctx, "root"), client.ErrInvalid},
-			"an empty password":        {root.AddUser(ctx, "x", ""), client.ErrInvalid},
-			"a limit that is too low":  {root.SetLimits(ctx, "shop", client.UserLimit{Number: client.LimitBytes, Value: 1}), client.ErrInvalid},
-			"a name that nobody has":   {root.AddUser(ctx, "a b", "x"), client.ErrInvalid},
-			"a password with a bell":   {root.SetPassword(ctx, "shop", "\x07"), client.ErrInvalid},
-			"a right that is no right": {root.SetRights(ctx, "shop", client.UserRight{Actions: protocol.MaySend}), client.ErrInvalid},
+			"an unknown user":          {admin.SetRights(ctx, root, "guest"), client.ErrUserNotFound},
+			"a user that exists":       {admin.AddUser(ctx, root, "shop", "x", nil), client.ErrUserExists},
+			"the last who may do all":  {admin.DeleteUser(ctx, root, "root"), client.ErrInvalid},
+			"an empty password":        {admin.AddUser(ctx, root, "x", "", nil), client.ErrInvalid},
+			"a limit that is too low":  {admin.SetLimits(ctx, root, "shop", admin.UserLimit{Number: admin.LimitBytes, Value: 1}), client.ErrInvalid},
+			"a name that nobody has":   {admin.AddUser(ctx, root, "a b", "x", nil), client.ErrInvalid},
+			"a password with a bell":   {admin.SetPassword(ctx, root, "shop", "\x07"), client.ErrInvalid},
+			"a right that is no right": {admin.SetRights(ctx, root, "shop", admin.UserRight{Actions: protocol.MaySend}), client.ErrInvalid},
 		} {
 			if !errors.Is(x.got, x.want) {
 				t.Errorf("%s: %v", what, x.got)
@@ -411,7 +412,7 @@ func TestClientWaitsOutTheLimitOnWrongPasswords(t *testing.T) {
 	})
 	must(err)
 	defer c.Close()
-	must(c.AddUser(t.Context(), "root", rootPassword))
+	must(admin.AddUser(t.Context(), c, "root", rootPassword, nil))
 
 	var ends []func()
 	for end, ok := func() {}, true; ok; end, ok = limit.Begin(loginlimit.Caller{Addr: addr, User: "root"}) {

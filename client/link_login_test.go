@@ -14,7 +14,7 @@ func TestGoodbyeDuringALoginIsNoRefusedLogin(t *testing.T) {
 			Login:          LoginAs("shop", "new password"),
 			OnLoginRefused: func(err error) { t.Errorf("the log-in counts as refused: %v", err) },
 		})
-		wait := going(func() error { _, err := c.Stats(t.Context()); return err })
+		wait := going(func() error { _, err := c.stats(t.Context()); return err })
 		p.refuse(p.expect(protocol.OpStats, nil), protocol.LoginRequired, "log in again")
 		p.expect(protocol.OpLogin, nil)
 		p.push(protocol.OpGoodbye, protocol.LoginRequired, &protocol.ErrorBody{Message: "the password was reset"})

@@ -23,7 +23,7 @@ func (c *Client) Ping(ctx context.Context) error {
 	switch {
 	case errors.Is(err, ErrOutcomeUnknown) && ctx.Err() != nil:
 		return fmt.Errorf("leasemq: no answer from %s: %w", c.link.addr, ctx.Err())
-	case err == nil && c.Draining():
+	case err == nil && c.isDraining():
 		return ErrDraining
 	}
 	return err

@@ -53,7 +53,7 @@ func TestIdempotentCallsAreRepeated(t *testing.T) {
 		batch := p.popped(s, messageRecord(t, 0, codec.Message{}), messageRecord(t, 1, codec.Message{}))
 		ack := going(func() error { _, err := s.Ack(t.Context(), batch.Deliveries[0]); return err })
 		change := going(func() error { return s.Extend(t.Context(), batch.Deliveries[1], time.Minute) })
-		stats := going(func() error { _, err := c.Stats(t.Context()); return err })
+		stats := going(func() error { _, err := c.stats(t.Context()); return err })
 		peek := going(func() error { _, err := c.Peek(t.Context(), "t", 0, 0, 1); return err })
 		synctest.Wait()
 		before := map[protocol.Opcode]string{}
@@ -120,7 +120,7 @@ func TestAbandonedCallIsNotRepeated(t *testing.T) {
 		c, p := b.client(Options{})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		_, err := c.Stats(ctx)
+		_, err := c.stats(ctx)
 		wantErr(t, err, context.DeadlineExceeded)
 		p.expect(protocol.OpStats, nil)
 		p.close()
@@ -134,11 +134,11 @@ func TestLossWithAdminCalls(t *testing.T) {
 		waits := []func() error{
 			going(func() error { return c.CreateTopicWith(t.Context(), "t", TopicOptions{Queues: 1}) }),
 			going(func() error { return c.UpdateTopicWith(t.Context(), "t", TopicOptions{Queues: 2}) }),
-			going(func() error { return c.DeleteTopic(t.Context(), "t") }),
-			going(func() error { return c.PurgeTopic(t.Context(), "t") }),
+			going(func() error { return c.deleteTopic(t.Context(), "t") }),
+			going(func() error { return c.purgeTopic(t.Context(), "t") }),
 			going(func() error { return c.CreateGroupWith(t.Context(), "g", GroupOptions{}) }),
 			going(func() error { return c.UpdateGroupWith(t.Context(), "g", GroupOptions{}) }),
-			going(func() error { return c.DeleteGroup(t.Context(), "g") }),
+			going(func() error { return c.deleteGroup(t.Context(), "g") }),
 		}
 		synctest.Wait()
 		p.close()
@@ -163,14 +163,14 @@ func TestGoodbye(t *testing.T) {
 		err := send()
 		wantErr(t, err, ErrOutcomeUnknown, ErrConnectionLost)
 		var status *StatusError
-		if !errors.As(err, &status) || status.Status != protocol.FlowViolation || status.Message != "9 bytes too many" {
+		if !errors.As(err, &status) || protocol.Status(status.Status) != protocol.FlowViolation || status.Message != "9 bytes too many" {
 			t.Errorf("got %v", err)
 		}
 		// So is why there is no connection, in that of a call that waited for one.
 		synctest.Wait()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		_, err = c.Stats(ctx)
+		_, err = c.stats(ctx)
 		wantErr(t, err, context.DeadlineExceeded, b.refuse)
 		if !strings.Contains(err.Error(), "broker:1") {
 			t.Errorf("no address in %q", err)
@@ -191,7 +191,7 @@ func TestGoodbyeAfterAFailedWrite(t *testing.T) {
 		synctest.Wait()
 		p.push(protocol.OpGoodbye, protocol.SlowConsumer, &protocol.ErrorBody{Message: "slow"})
 		var status *StatusError
-		if err := send(); !errors.As(err, &status) || status.Status != protocol.SlowConsumer {
+		if err := send(); !errors.As(err, &status) || protocol.Status(status.Status) != protocol.SlowConsumer {
 			t.Errorf("got %v", err)
 		}
 		b.accept()
@@ -238,7 +238,7 @@ func TestStalledConnectionIsGivenUp(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		c, p := b.client(Options{StallTimeout: 20 * time.Second})
 		began := time.Now()
-		stats := going(func() error { _, err := c.Stats(t.Context()); return err })
+		stats := going(func() error { _, err := c.stats(t.Context()); return err })
 		p.expect(protocol.OpStats, nil)
 		next := b.accept()
 		if took := time.Since(began); took < 20*time.Second || took > 23*time.Second {
@@ -275,7 +275,7 @@ func TestCloseWithCallsInFlight(t *testing.T) {
 		sent := going(func() error { _, err := producer.Send(t.Context(), &Message{Topic: "t", Body: body(300)}); return err })
 		p.expect(protocol.OpSend, nil)
 		queued := going(func() error { _, err := producer.Send(t.Context(), &Message{Topic: "t", Body: body(300)}); return err })
-		stats := going(func() error { _, err := c.Stats(t.Context()); return err })
+		stats := going(func() error { _, err := c.stats(t.Context()); return err })
 		async := make(chan error, 1)
 		ok(t, producer.SendAsync(t.Context(), &Message{Topic: "t"}, func(_ SendResult, err error) { async <- err }))
 		synctest.Wait()
@@ -288,7 +288,7 @@ func TestCloseWithCallsInFlight(t *testing.T) {
 		wantErr(t, stats(), ErrClosed)
 		wantErr(t, <-async, ErrClosed)
 		wantErr(t, s.Err(), ErrClosed)
-		_, err = c.Stats(t.Context())
+		_, err = c.stats(t.Context())
 		wantErr(t, err, ErrClosed)
 		wantErr(t, producer.SendAsync(t.Context(), &Message{Topic: "t"}, nil), ErrClosed)
 		_, err = c.Register(t.Context(), "g", RegisterOptions{})
@@ -303,7 +303,7 @@ func TestCloseWhileDisconnected(t *testing.T) {
 		c, p := b.client(Options{})
 		b.set(func() { b.refuse = errors.New("down") })
 		p.close()
-		stats := going(func() error { _, err := c.Stats(t.Context()); return err })
+		stats := going(func() error { _, err := c.stats(t.Context()); return err })
 		time.Sleep(time.Minute)
 		ok(t, c.Close())
 		wantErr(t, stats(), ErrClosed)

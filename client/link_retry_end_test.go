@@ -123,7 +123,7 @@ func TestSequenceTooOld(t *testing.T) {
 		_, err := wait()
 		wantErr(t, err, ErrOutcomeUnknown)
 		var status *StatusError
-		if !errors.As(err, &status) || status.Status != protocol.SeqTooOld {
+		if !errors.As(err, &status) || status.Status != StatusSeqTooOld {
 			t.Errorf("got %v", err)
 		}
 		next.quiet()
@@ -163,7 +163,7 @@ func TestRefusalsAreNotRepeated(t *testing.T) {
 			p.refuse(p.expect(protocol.OpSend, nil), status, "because")
 			_, err := wait()
 			var refusal *StatusError
-			if !errors.As(err, &refusal) || refusal.Status != status || errors.Is(err, ErrOutcomeUnknown) {
+			if !errors.As(err, &refusal) || protocol.Status(refusal.Status) != status || errors.Is(err, ErrOutcomeUnknown) {
 				t.Errorf("got %v", err)
 			}
 			wait = sending(producer, t.Context(), &Message{Topic: "t"})
@@ -172,7 +172,7 @@ func TestRefusalsAreNotRepeated(t *testing.T) {
 			next.refuse(next.expect(protocol.OpSend, nil), status, "because")
 			_, err = wait()
 			wantErr(t, err, ErrOutcomeUnknown, ErrConnectionLost)
-			if !errors.As(err, &refusal) || refusal.Status != status {
+			if !errors.As(err, &refusal) || protocol.Status(refusal.Status) != status {
 				t.Errorf("got %v", err)
 			}
 			next.quiet()

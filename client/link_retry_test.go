@@ -257,7 +257,7 @@ func TestBrokerGoingDown(t *testing.T) {
 			synctest.Wait()
 			async1(t, producer, "t", "d", asyncFullBytes, &o)
 			p.quiet()
-			stats := going(func() error { _, err := c.Stats(t.Context()); return err })
+			stats := going(func() error { _, err := c.stats(t.Context()); return err })
 			p.answer(p.expect(protocol.OpStats, nil), protocol.OK, &protocol.StatsAnswer{})
 			ok(t, stats())
 			plain := sending(c.Producer(ProducerOptions{NotIdempotent: true}), t.Context(), &Message{Topic: "t"})

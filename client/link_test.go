@@ -23,7 +23,7 @@ func TestHelloRefused(t *testing.T) {
 		b.bye = &goodbye{protocol.TooManyConnections, "at 10000"}
 		_, err := Dial(t.Context(), "broker:1", Options{Dialer: b.dial})
 		var status *StatusError
-		if !errors.As(err, &status) || status.Status != protocol.TooManyConnections || status.Message != "at 10000" {
+		if !errors.As(err, &status) || status.Status != StatusTooManyConnections || status.Message != "at 10000" {
 			t.Errorf("got %v", err)
 		}
 	})
@@ -213,7 +213,7 @@ func TestWritesAreCoalesced(t *testing.T) {
 		end.set(func() { end.gate = gate; end.writes = 0 })
 		var waits []func() error
 		for range 51 {
-			waits = append(waits, going(func() error { _, err := c.Stats(t.Context()); return err }))
+			waits = append(waits, going(func() error { _, err := c.stats(t.Context()); return err }))
 			synctest.Wait() // the first one is being written
 		}
 		end.set(func() { end.gate = nil })
@@ -235,7 +235,7 @@ func TestWritesAreCoalesced(t *testing.T) {
 func TestAnswerToNothingEndsTheConnection(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		c, p := b.client(Options{})
-		wait := going(func() error { _, err := c.Stats(t.Context()); return err })
+		wait := going(func() error { _, err := c.stats(t.Context()); return err })
 		r := p.expect(protocol.OpStats, nil)
 		wrong := r
 		wrong.RequestID += 5
@@ -260,7 +260,7 @@ func TestContextEndsAWait(t *testing.T) {
 		}
 		// The late answer is discarded without harm.
 		p.stored(p.expect(protocol.OpSend, nil), 0)
-		wait := going(func() error { _, err := c.Stats(t.Context()); return err })
+		wait := going(func() error { _, err := c.stats(t.Context()); return err })
 		p.answer(p.expect(protocol.OpStats, nil), protocol.OK, &protocol.StatsAnswer{})
 		ok(t, wait())
 	})
@@ -308,7 +308,7 @@ func TestStatusErrors(t *testing.T) {
 		{protocol.OpPop, protocol.GroupNotFound, []error{ErrGroupNotFound}, nil},
 		{protocol.OpPop, protocol.Unsupported, []error{ErrUnsupported}, nil},
 	} {
-		var err error = &StatusError{Op: x.op, Status: x.status, Message: "why"}
+		var err error = &StatusError{Op: Op(x.op), Status: Status(x.status), Message: "why"}
 		wantErr(t, err, x.is...)
 		for _, not := range x.isNot {
 			notErr(t, err, not)
@@ -439,7 +439,7 @@ func TestLookupsWaitForTheirTurn(t *testing.T) {
 		next := peek(time.Hour)
 		p.quiet()
 
-		stats := going(func() error { _, err := c.Stats(t.Context()); return err })
+		stats := going(func() error { _, err := c.stats(t.Context()); return err })
 		p.answer(p.expect(protocol.OpStats, nil), protocol.OK, &protocol.StatsAnswer{})
 		ok(t, stats())
 

@@ -62,7 +62,7 @@ func withStarvedReader(t *testing.T, test func(*testing.T, starvedReader)) {
 			defer handle()
 			defer read()
 
-			stats := going(func() error { _, err := c.Stats(t.Context()); return err })
+			stats := going(func() error { _, err := c.stats(t.Context()); return err })
 			<-answered
 			testwait.Until(t, "the answer has arrived", func() bool { return hasUnreadBytes(socket) })
 			r.arrived = time.Now()

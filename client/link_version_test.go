@@ -57,7 +57,7 @@ func TestAClientReportsAnOldBrokerAfterAReconnectAndOutlastsIt(t *testing.T) {
 			b.accept().quiet()
 		}
 		b.set(func() { b.hello.Features |= protocol.FeatureLeaving })
-		wait := going(func() error { return c.DeleteTopic(t.Context(), "t") })
+		wait := going(func() error { return c.deleteTopic(t.Context(), "t") })
 		p = b.accept()
 		p.answer(p.expect(protocol.OpDeleteTopic, nil), protocol.OK, nil)
 		ok(t, wait())

@@ -208,7 +208,7 @@ func (w *will) isRefusal(ctx context.Context, failure error, wasAccepted bool) b
 // the feature.
 func isAtLimit(err error) bool {
 	e, ok := errors.AsType[*StatusError](err)
-	return ok && (e.Status == protocol.TooManyConnections || e.Status == protocol.LimitExceeded || e.Status == protocol.Invalid)
+	return ok && (e.Status == StatusTooManyConnections || e.Status == StatusLimitExceeded || e.Status == StatusInvalid)
 }
 
 // rest lets calls of await return until the timer fires. It returns false if ctx ends first.

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/client/internal/cork"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
@@ -186,11 +187,11 @@ func (w *willTest) awaitEnd(metric string) {
 }
 
 func (w *willTest) stat(name string) uint64 {
-	stats, err := w.admin.Stats(w.Context())
+	stats, err := admin.Stats(w.Context(), w.admin)
 	if err != nil {
 		w.Fatal(err)
 	}
-	return stats[slices.IndexFunc(stats, func(s client.Stat) bool { return s.Name == name })].Value
+	return stats[slices.IndexFunc(stats, func(s admin.Stat) bool { return s.Name == name })].Value
 }
 
 func TestWorkCreatesWhatIsMissingAndLeavesAWill(t *testing.T) {
@@ -440,7 +441,7 @@ func TestOnlyACrashOfAProcessCountsALoss(t *testing.T) {
 		"an exit during a graceful shutdown": {func(c *client.Client, shutDown func(), handler context.Context) {
 			shutDown()
 			<-handler.Done()
-			c.Stats(context.Background()) // its answer follows that of the heartbeat
+			admin.Stats(context.Background(), c) // its answer follows that of the heartbeat
 		}, "sessions_ended_left"},
 	} {
 		t.Run(name, func(t *testing.T) {

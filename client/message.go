@@ -5,13 +5,24 @@ import (
 	"slices"
 	"strconv"
 	"time"
+	"unsafe"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Property is a name and value attached to a message. It has the string fields Name and Value.
-type Property = codec.Property
+// Property is a name and value attached to a message.
+type Property struct{ Name, Value string }
+
+// wireProperties and propertiesOf convert a list without the copy that each message would otherwise cost. The conversions
+// of the pointers compile only while the two types have the same fields.
+func wireProperties(list []Property) []codec.Property {
+	return unsafe.Slice((*codec.Property)(unsafe.SliceData(list)), len(list))
+}
+
+func propertiesOf(list []codec.Property) []Property {
+	return unsafe.Slice((*Property)(unsafe.SliceData(list)), len(list))
+}
 
 // MessageID is the id that the broker assigns to a message. It stays the same in every attempt, in a dead letter, and
 // after a dead letter is retried.
@@ -20,15 +31,29 @@ type Property = codec.Property
 // ParseMessageID, encoding/json and flag.TextVar parse it. JSON input may also be an array of 16 numbers.
 //
 // To store an id with database/sql, pass id.String(), and read it back with ParseMessageID.
-type MessageID = codec.MessageID
+type MessageID [16]byte
+
+// String returns the text form.
+func (id MessageID) String() string { return codec.MessageID(id).String() }
+
+// MarshalText returns the same text as String.
+func (id MessageID) MarshalText() ([]byte, error) { return codec.MessageID(id).MarshalText() }
+
+// UnmarshalText parses the text form.
+func (id *MessageID) UnmarshalText(text []byte) error {
+	return (*codec.MessageID)(id).UnmarshalText(text)
+}
+
+// UnmarshalJSON parses the text form, or an array of 16 numbers.
+func (id *MessageID) UnmarshalJSON(b []byte) error { return (*codec.MessageID)(id).UnmarshalJSON(b) }
 
 // ParseMessageID parses the result of MessageID.String. Its error matches ErrInvalid.
 func ParseMessageID(s string) (MessageID, error) {
 	id, err := codec.ParseMessageID(s)
 	if err != nil {
-		return id, fmt.Errorf("%w: %w", ErrInvalid, err)
+		return MessageID{}, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
-	return id, nil
+	return MessageID(id), nil
 }
 
 // Message is what a producer sends. The client encodes it before the call returns or blocks, and keeps no reference to
@@ -152,14 +177,25 @@ func (m *Message) queue() (int32, error) {
 
 // Priority is the level of a message in a topic with TopicOptions.Priorities. Its text form is "high", "normal" or
 // "low". The numeric values have no order.
-type Priority = protocol.Priority
+type Priority uint8
 
 // The priorities of a message. The zero value is PriorityNormal.
 const (
-	PriorityHigh   = protocol.PriorityHigh
-	PriorityNormal = protocol.PriorityNormal
-	PriorityLow    = protocol.PriorityLow
+	PriorityHigh   = Priority(protocol.PriorityHigh)
+	PriorityNormal = Priority(protocol.PriorityNormal)
+	PriorityLow    = Priority(protocol.PriorityLow)
 )
+
+// String returns the text form.
+func (p Priority) String() string { return protocol.Priority(p).String() }
+
+// MarshalText returns the same text as String.
+func (p Priority) MarshalText() ([]byte, error) { return protocol.Priority(p).MarshalText() }
+
+// UnmarshalText parses the text form.
+func (p *Priority) UnmarshalText(text []byte) error {
+	return (*protocol.Priority)(p).UnmarshalText(text)
+}
 
 // allProperties returns the properties that are sent for m. The broker reads its own properties only at the front and
 // in their order. Properties may contain some too, if they were copied from a received message; a field overrides them.

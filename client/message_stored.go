@@ -66,11 +66,11 @@ func (m *StoredMessage) read(op protocol.Opcode, topic string, record codec.RawR
 	}
 	if err != nil {
 		m.contents = contents{}
-		m.err = &StatusError{Op: op, Status: protocol.Unreadable, Message: err.Error(), cause: err}
+		m.err = &StatusError{Op: Op(op), Status: StatusUnreadable, Message: err.Error(), cause: err}
 		return
 	}
 	m.contents.set(payload, &v)
-	m.ID = *record.ID()
+	m.ID = MessageID(*record.ID())
 	m.Queue, m.Offset, m.BornAt = int(record.Queue()), record.Offset(), time.UnixMilli(record.Born())
 }
 
@@ -96,7 +96,7 @@ func (m *StoredMessage) Properties() []Property {
 	}
 	view := m.view()
 	view.Body = nil
-	return view.Message().Properties
+	return propertiesOf(view.Message().Properties)
 }
 
 // Property returns the value of the first property with the given name.

@@ -24,7 +24,7 @@ const (
 
 var (
 	someID      = codec.NewMessageID(0x6553f100, 0xf80)
-	someDelayed = DelayedID{0x195498030000002a, someID}
+	someDelayed = DelayedID{0x195498030000002a, MessageID(someID)}
 )
 
 // keptSend is what a program may keep of its sends.
@@ -37,14 +37,14 @@ type keptSend struct {
 }
 
 func TestIDsInJSON(t *testing.T) {
-	want := keptSend{someID, someDelayed, map[MessageID]int{someID: 1}, map[DelayedID]int{someDelayed: 2}, nil}
+	want := keptSend{MessageID(someID), someDelayed, map[MessageID]int{MessageID(someID): 1}, map[DelayedID]int{someDelayed: 2}, nil}
 	b, err := json.Marshal(want)
 	text := fmt.Sprintf(`{"ID":%q,"Delayed":%q,"ByID":{%q:1},"ByName":{%q:2},"None":null}`, idText, delayedText, idText, delayedText)
 	if err != nil || string(b) != text {
 		t.Errorf("%s, %v\nwant %s", b, err, text)
 	}
 	var got keptSend
-	if err := json.Unmarshal(b, &got); err != nil || fmt.Sprint(got) != fmt.Sprint(want) || got.ID != someID || got.Delayed != someDelayed {
+	if err := json.Unmarshal(b, &got); err != nil || fmt.Sprint(got) != fmt.Sprint(want) || codec.MessageID(got.ID) != someID || got.Delayed != someDelayed {
 		t.Errorf("%+v, %v", got, err)
 	}
 }
@@ -53,7 +53,7 @@ func TestIDsInJSON(t *testing.T) {
 func TestIDsOfOlderJSONAreRead(t *testing.T) {
 	old := `{"ID":[0,241,83,101,0,0,0,0,128,15,0,0,0,0,0,0],"Delayed":{"Handle":1825250887644217386,"ID":[0,241,83,101,0,0,0,0,128,15,0,0,0,0,0,0]}}`
 	var got keptSend
-	if err := json.Unmarshal([]byte(old), &got); err != nil || got.ID != someID || got.Delayed != someDelayed {
+	if err := json.Unmarshal([]byte(old), &got); err != nil || codec.MessageID(got.ID) != someID || got.Delayed != someDelayed {
 		t.Errorf("%+v, %v", got, err)
 	}
 }
@@ -61,7 +61,7 @@ func TestIDsOfOlderJSONAreRead(t *testing.T) {
 // Whatever 16 bytes there are come back, the zero value and those that no broker made an id of included.
 func TestTextOfIDsComesBack(t *testing.T) {
 	odd := MessageID{1, 2, 3, 4, 5, 6, 7, 8}
-	for _, id := range []MessageID{{}, someID, odd, codec.NewMessageID(1<<32-1, 1<<64-1)} {
+	for _, id := range []MessageID{{}, MessageID(someID), odd, MessageID(codec.NewMessageID(1<<32-1, 1<<64-1))} {
 		if got, err := ParseMessageID(id.String()); err != nil || got != id {
 			t.Errorf("%s: %v, %v", id, got, err)
 		}
@@ -99,7 +99,7 @@ func TestIDsAsFlags(t *testing.T) {
 	flags.SetOutput(io.Discard)
 	flags.TextVar(&id, "id", MessageID{}, "")
 	flags.TextVar(&delayed, "delayed", DelayedID{}, "")
-	if err := flags.Parse([]string{"--id", idText, "--delayed", delayedText}); err != nil || id != someID || delayed != someDelayed {
+	if err := flags.Parse([]string{"--id", idText, "--delayed", delayedText}); err != nil || codec.MessageID(id) != someID || delayed != someDelayed {
 		t.Errorf("%v, %v, %v", id, delayed, err)
 	}
 	if err := flags.Parse([]string{"--id", "7"}); err == nil {
@@ -110,7 +110,7 @@ func TestIDsAsFlags(t *testing.T) {
 // What is logged can be read by people, in either form of log, and shows no bodies.
 func TestWhatIsLoggedCanBeRead(t *testing.T) {
 	queue := 3
-	delivery := &Delivery{StoredMessage: StoredMessage{ID: someID, Topic: "orders", Queue: 3, Offset: 41}, Attempt: 2, Token: 77}
+	delivery := &Delivery{StoredMessage: StoredMessage{ID: MessageID(someID), Topic: "orders", Queue: 3, Offset: 41}, Attempt: 2, Token: 77}
 	for _, x := range []struct {
 		value any
 		want  string
@@ -146,7 +146,7 @@ func TestMessageIDIsStillAnArray(t *testing.T) {
 	id = raw
 	id[0]++
 	id[0]--
-	if id != someID || MessageID(raw[:]) != id || len(id) != 16 || id != [16]byte(someID) || (protocol.SendResult{MessageID: id}).MessageID != raw {
+	if codec.MessageID(id) != someID || MessageID(raw[:]) != id || len(id) != 16 || id != [16]byte(someID) || (protocol.SendResult{MessageID: id}).MessageID != raw {
 		t.Error("it is another one")
 	}
 }
@@ -157,7 +157,7 @@ func TestResultsCanBeEmbedded(t *testing.T) {
 		SendResult
 		Order string
 	}
-	b, err := json.Marshal(row{SendResult{ID: someID, Queue: 3, Offset: 41}, "4711"})
+	b, err := json.Marshal(row{SendResult{ID: MessageID(someID), Queue: 3, Offset: 41}, "4711"})
 	if want := `{"ID":"` + idText + `","Queue":3,"Offset":41,"Handle":0,"Err":null,"Order":"4711"}`; err != nil || string(b) != want {
 		t.Errorf("%s, %v\nwant %s", b, err, want)
 	}
@@ -187,8 +187,8 @@ func TestMessageHasRoomFor(t *testing.T) {
 		if got := x.m.hasRoomFor(one...); got != x.want {
 			t.Errorf("%s: %v", name, got)
 		}
-		stored := codec.Message{Properties: append(slices.Clone(x.m.Properties), one...)}
-		stored.Properties = append(stored.Properties, x.m.ownProperties()...)
+		stored := codec.Message{Properties: wireProperties(append(slices.Clone(x.m.Properties), one...))}
+		stored.Properties = append(stored.Properties, wireProperties(x.m.ownProperties())...)
 		if _, err := stored.Append(nil); (err == nil) != x.want {
 			t.Errorf("%s: the encoder says %v", name, err)
 		}

@@ -168,7 +168,7 @@ func (p *Producer) gather(l *lane, x *codec.Message, size int, entry asyncEntry)
 		f.b = f.b[:at]
 		if fresh {
 			p.drop(l)
-			return &StatusError{Op: protocol.OpSend, Status: protocol.TooLarge, Detail: uint64(limit),
+			return &StatusError{Op: Op(protocol.OpSend), Status: StatusTooLarge, Detail: uint64(limit),
 				Message: fmt.Sprintf("a message of %d bytes, limit of a frame %d", size, limit)}
 		}
 		p.launch(l)

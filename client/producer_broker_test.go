@@ -9,6 +9,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -101,7 +102,7 @@ func TestBrokerForgetsAnsweredSends(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		stats, err := c.Stats(t.Context())
+		stats, err := admin.Stats(t.Context(), c)
 		if err != nil {
 			t.Fatal(err)
 		}

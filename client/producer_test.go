@@ -42,13 +42,13 @@ func TestSendCarriesEverything(t *testing.T) {
 		}
 		got := views(t, &m)[0].Message()
 		if got.Tag != "paid" || got.Key != "k" || got.OrderKey != "o" || got.UniqueKey != "u" || string(got.Body) != "hello" ||
-			len(got.Properties) != 2 || got.Properties[1] != (Property{Name: "b", Value: "2"}) ||
+			len(got.Properties) != 2 || got.Properties[1] != codec.Property((Property{Name: "b", Value: "2"})) ||
 			!got.Delayed || !got.Calendar || got.DeliverAt != uint64(at.UnixMilli()+1) {
 			t.Errorf("got %+v", got)
 		}
 		id := codec.NewMessageID(7, 99)
 		p.answer(r, protocol.OK, &protocol.SendAnswer{Results: []protocol.SendResult{{Queue: 6, Offset: 12, MessageID: id, Handle: 5}}})
-		if got := wait(); got != (SendResult{ID: id, Queue: 6, Offset: 12, Handle: 5}) {
+		if got := wait(); got != (SendResult{ID: MessageID(id), Queue: 6, Offset: 12, Handle: 5}) {
 			t.Errorf("got %+v", got)
 		}
 	})

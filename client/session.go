@@ -344,7 +344,7 @@ func (s *Session) LeasesLost() int {
 func (s *Session) Draining() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.draining || s.client.Draining()
+	return s.draining || s.client.isDraining()
 }
 
 // closeTimeout is how long Session.Close waits for a connection.

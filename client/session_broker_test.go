@@ -15,6 +15,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -148,12 +149,12 @@ func TestTheEndOfOneSessionTouchesNoOther(t *testing.T) {
 					}
 					h.unregister(s.ID)
 				}
-				if err := elsewhere.DeleteGroup(t.Context(), "victims"); err != nil {
+				if err := admin.DeleteGroup(t.Context(), elsewhere, "victims"); err != nil {
 					t.Error(err)
 				}
 			}, with(client.ErrGroupNotFound)},
 			{"its topic is deleted", func(*running) {
-				if err := elsewhere.DeleteTopic(t.Context(), "short"); err != nil {
+				if err := admin.DeleteTopic(t.Context(), elsewhere, "short"); err != nil {
 					t.Error(err)
 				}
 			}, with(client.ErrTopicNotFound)},
@@ -199,7 +200,7 @@ func with(want error) func(error) bool { return func(err error) bool { return er
 
 func groupExists(err error) bool {
 	e, ok := errors.AsType[*client.StatusError](err)
-	return ok && e.Status == protocol.GroupExists
+	return ok && e.Status == client.StatusGroupExists
 }
 
 func TestSharedSessionOutlivesItsProcess(t *testing.T) {

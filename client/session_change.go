@@ -10,19 +10,22 @@ import (
 )
 
 // Cause is the reason for changing a lease.
-type Cause = protocol.Cause
+type Cause uint8
+
+// String returns the name of the cause.
+func (c Cause) String() string { return protocol.Cause(c).String() }
 
 const (
-	CauseRenew     = protocol.CauseRenew     // extend or shorten the lease
-	CauseFailed    = protocol.CauseFailed    // release the message and count a failure
-	CausePostponed = protocol.CausePostponed // release the message without counting a failure
+	CauseRenew     = Cause(protocol.CauseRenew)     // extend or shorten the lease
+	CauseFailed    = Cause(protocol.CauseFailed)    // release the message and count a failure
+	CausePostponed = Cause(protocol.CausePostponed) // release the message without counting a failure
 	// CauseUnseen releases a prefetched message that no handler has started. The message keeps its position in its
 	// queue and its attempt number.
-	CauseUnseen = protocol.CauseUnseen
+	CauseUnseen = Cause(protocol.CauseUnseen)
 	// CauseReject makes the message a dead letter at once.
-	CauseReject = protocol.CauseReject
+	CauseReject = Cause(protocol.CauseReject)
 	// CauseSuspended releases a job until the step that it awaits can continue. The attempt is not counted.
-	CauseSuspended = protocol.CauseSuspended
+	CauseSuspended = Cause(protocol.CauseSuspended)
 )
 
 // Change is one entry of Session.ChangeInvisible.
@@ -74,7 +77,7 @@ type openChange struct {
 
 // same reports whether e requests the same change as o.
 func (o *openChange) same(e *protocol.ChangeEntry) bool {
-	return o.cause == e.Cause && o.invisibleMs == e.InvisibleMs && bytes.Equal(o.checkpoint, e.Checkpoint)
+	return protocol.Cause(o.cause) == e.Cause && o.invisibleMs == e.InvisibleMs && bytes.Equal(o.checkpoint, e.Checkpoint)
 }
 
 // changeRun locks the deliveries of one ChangeInvisible call against concurrent changes. over is closed when it ends.
@@ -159,7 +162,7 @@ func (s *Session) retryReleases(ctx context.Context, changes []Change, entries [
 				continue
 			}
 			e := entries[i]
-			if e.Cause == CauseRenew && e.InvisibleMs > 0 || try > maxOrdinalSkips {
+			if e.Cause == protocol.CauseRenew && e.InvisibleMs > 0 || try > maxOrdinalSkips {
 				d.forget()
 				continue
 			}
@@ -178,13 +181,13 @@ func (s *Session) retryReleases(ctx context.Context, changes []Change, entries [
 // ordinalUsed reports whether a change was refused only because of its ordinal.
 func ordinalUsed(err error) bool {
 	e, ok := err.(*StatusError)
-	return ok && e.Status == protocol.Stale && e.Reason == protocol.ReasonOrdinal
+	return ok && e.Status == StatusStale && e.Reason == ReasonOrdinal
 }
 
 // changeEntry validates x and encodes it in e. For a change of a Delivery, the caller sets the ordinal later.
 func (s *Session) changeEntry(x *Change, e *protocol.ChangeEntry) error {
 	*e = protocol.ChangeEntry{
-		Receipt: x.Receipt, Ordinal: x.Ordinal, Cause: x.Cause, Reason: withPlace(reasonText(x.Reason), x.File, x.Line),
+		Receipt: x.Receipt, Ordinal: x.Ordinal, Cause: protocol.Cause(x.Cause), Reason: withPlace(reasonText(x.Reason), x.File, x.Line),
 		Checkpoint: x.Checkpoint,
 	}
 	switch {
@@ -291,7 +294,7 @@ func (s *Session) resolve(ctx context.Context, changes []Change, entries []proto
 		}
 		again = append(again, protocol.ChangeEntry{
 			Receipt: d.Receipt, Ordinal: d.ordinal + 1,
-			Cause: d.open.cause, InvisibleMs: d.open.invisibleMs, Reason: d.open.reason, Checkpoint: d.open.checkpoint,
+			Cause: protocol.Cause(d.open.cause), InvisibleMs: d.open.invisibleMs, Reason: d.open.reason, Checkpoint: d.open.checkpoint,
 		})
 		of = append(of, d)
 	}
@@ -348,13 +351,13 @@ func (d *Delivery) noteChange(p *settlePart, e *protocol.ChangeEntry, r *SettleR
 		return // the whole request was refused; an earlier unknown outcome stays unknown
 	case p.err != nil:
 		if p.sent {
-			d.open = &openChange{e.Cause, e.InvisibleMs, e.Reason, bytes.Clone(e.Checkpoint)}
+			d.open = &openChange{Cause(e.Cause), e.InvisibleMs, e.Reason, bytes.Clone(e.Checkpoint)}
 		}
 		return
 	}
 	d.open = nil
 	switch {
-	case r.Err == nil && e.Cause == CauseRenew && e.InvisibleMs > 0:
+	case r.Err == nil && e.Cause == protocol.CauseRenew && e.InvisibleMs > 0:
 		d.ordinal = e.Ordinal
 		t := d.editTerms()
 		t.deadline, t.length = p.sentAt.Add(r.Remaining-d.session.downtime()), r.Remaining
@@ -372,7 +375,7 @@ func (d *Delivery) noteChange(p *settlePart, e *protocol.ChangeEntry, r *SettleR
 // outcomeOpen reports whether a change that failed with err may still have taken effect.
 func outcomeOpen(err error) bool {
 	e, ok := err.(*StatusError)
-	return !ok || e.Status == protocol.StoreFailed || e.Status == protocol.Internal
+	return !ok || e.Status == StatusStoreFailed || e.Status == StatusInternal
 }
 
 // Extend makes the lease of d last for at least the given time from now. It never shortens a lease; ChangeInvisible

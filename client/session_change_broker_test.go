@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 // A release succeeds even if renewals that its Delivery does not know of have used the next ordinals. It is refused if
@@ -60,7 +59,7 @@ func TestGivingBackBehindUnknownRenewals(t *testing.T) {
 			t.Fatal(err)
 		}
 		err = s.Fail(t.Context(), d, "too late")
-		if e, ok := errors.AsType[*client.StatusError](err); !ok || e.Status != protocol.Stale || e.Reason != protocol.ReasonReleased {
+		if e, ok := errors.AsType[*client.StatusError](err); !ok || e.Status != client.StatusStale || e.Reason != client.ReasonReleased {
 			t.Errorf("a failure after the release: %v", err)
 		}
 		if err := s.Close(t.Context()); err != nil {

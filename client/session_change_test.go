@@ -211,7 +211,7 @@ func TestSettleResults(t *testing.T) {
 		got := wait()
 		wantErr(t, got.err, ErrStale)
 		var status *StatusError
-		if r := got.results[5]; !errors.As(r.Err, &status) || status.Reason != protocol.ReasonRegranted || r.Token != 99 || r.Ago != 1500*time.Millisecond {
+		if r := got.results[5]; !errors.As(r.Err, &status) || status.Reason != ReasonRegranted || r.Token != 99 || r.Ago != 1500*time.Millisecond {
 			t.Errorf("got %+v", r)
 		}
 		ok(t, got.results[6].Err)
@@ -299,7 +299,7 @@ func TestExtendDoesNotShorten(t *testing.T) {
 			wait := going(x.extend)
 			var m protocol.ChangeInvisibleRequest
 			r := p.expect(protocol.OpChangeInvisible, &m)
-			if e := m.Entries[0]; e.InvisibleMs != x.want || e.Cause != CauseRenew {
+			if e := m.Entries[0]; e.InvisibleMs != x.want || e.Cause != protocol.CauseRenew {
 				t.Errorf("%d: got %+v, want %d ms", i, e, x.want)
 			}
 			p.settled(r, protocol.SettleResult{RemainingMs: m.Entries[0].InvisibleMs})
@@ -352,10 +352,10 @@ func TestRefusalsNameTheLimit(t *testing.T) {
 		err  StatusError
 		want string
 	}{
-		{StatusError{Status: protocol.LimitExceeded, Message: "topics", Detail: 10_000}, "topics, limit 10000"},
-		{StatusError{Status: protocol.TooLarge, Message: "frame of 9 bytes, limit 8", Detail: 8}, "frame of 9 bytes, limit 8"},
-		{StatusError{Status: protocol.SessionNotFound, Reason: protocol.ReasonSessionExpired, Message: "the session has ended", Detail: 1500}, "the session has ended, 1.5s ago"},
-		{StatusError{Status: protocol.Invalid, Message: "expected another number", Detail: 7}, "expected another number (7)"},
+		{StatusError{Status: StatusLimitExceeded, Message: "topics", Detail: 10_000}, "topics, limit 10000"},
+		{StatusError{Status: StatusTooLarge, Message: "frame of 9 bytes, limit 8", Detail: 8}, "frame of 9 bytes, limit 8"},
+		{StatusError{Status: StatusSessionNotFound, Reason: ReasonSessionExpired, Message: "the session has ended", Detail: 1500}, "the session has ended, 1.5s ago"},
+		{StatusError{Status: StatusInvalid, Message: "expected another number", Detail: 7}, "expected another number (7)"},
 	} {
 		if got := x.err.Error(); !strings.HasSuffix(got, ": "+x.want) {
 			t.Errorf("got %q, want %q", got, x.want)
@@ -390,7 +390,7 @@ func TestPostponedForTooLong(t *testing.T) {
 		var l logged
 		s := stageFor(t, b, ConsumerOptions{Logger: l.logger()}).run(func(context.Context, *Delivery) error { return ErrPostpone(24 * time.Hour) })
 		s.give("m")
-		if got := s.given(); got.Cause != CausePostponed || milliseconds(got.InvisibleMs) != 6*time.Hour {
+		if got := s.given(); got.Cause != protocol.CausePostponed || milliseconds(got.InvisibleMs) != 6*time.Hour {
 			t.Errorf("got %+v", got)
 		}
 		synctest.Wait()

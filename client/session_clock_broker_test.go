@@ -11,6 +11,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // slowDisk delays each flush of data.
@@ -38,7 +39,7 @@ func (f slowFile) Datasync() error {
 }
 
 // onSlowDisk runs f with a client, a group with the given rules, and one job.
-func onSlowDisk(t *testing.T, rules client.GroupRules, f func(t *testing.T, h *house, c *client.Client, setDelay func(time.Duration))) {
+func onSlowDisk(t *testing.T, rules protocol.GroupRules, f func(t *testing.T, h *house, c *client.Client, setDelay func(time.Duration))) {
 	disk := &slowDisk{FS: mmaplog.OS}
 	inHouseOn(t, disk, mmaplog.SyncAlways, func(t *testing.T, h *house) {
 		c, _ := h.process()
@@ -53,7 +54,7 @@ func onSlowDisk(t *testing.T, rules client.GroupRules, f func(t *testing.T, h *h
 }
 
 func TestAYoungJobSurvivesCommitsThatOutlastItsLease(t *testing.T) {
-	for name, rules := range map[string]client.GroupRules{
+	for name, rules := range map[string]protocol.GroupRules{
 		"default rules":                 {},
 		"renewals as long as the lease": {InvisibleMs: 15_000, MaxInvisibleMs: 15_000, MaxRenewals: 100},
 	} {
@@ -81,7 +82,7 @@ func TestAYoungJobSurvivesCommitsThatOutlastItsLease(t *testing.T) {
 }
 
 func TestAHandlerStopsBeforeItsLeaseEndsAfterAStall(t *testing.T) {
-	onSlowDisk(t, client.GroupRules{}, func(t *testing.T, h *house, c *client.Client, setDelay func(time.Duration)) {
+	onSlowDisk(t, protocol.GroupRules{}, func(t *testing.T, h *house, c *client.Client, setDelay func(time.Duration)) {
 		cancelled := make(chan time.Time, 1)
 		began := time.Now()
 		first := start(c, client.ConsumerOptions{NoRenewals: true}, func(ctx context.Context, d *client.Delivery) error {

@@ -108,7 +108,7 @@ func (l *link) noteFailedAttempt(began time.Time, err error) {
 // goingDown reports whether err says that the broker is shutting down or has failed.
 func goingDown(err error) bool {
 	var e *StatusError
-	return errors.As(err, &e) && (e.Status == protocol.Draining || e.Status == protocol.StoreFailed)
+	return errors.As(err, &e) && (e.Status == StatusDraining || e.Status == StatusStoreFailed)
 }
 
 // saidGoodbye reports whether the broker closed the connection deliberately, with a status.
@@ -147,7 +147,7 @@ func (s *Session) brokerDown(at time.Time, downtime time.Duration) {
 // noteMove extends the session if the refusal of a heartbeat promises that the next site will wait longer for it.
 func (s *Session) noteMove(refusal error) {
 	e, ok := errors.AsType[*StatusError](refusal)
-	if !ok || e.Status != protocol.Draining || e.Detail == 0 {
+	if !ok || e.Status != StatusDraining || e.Detail == 0 {
 		return
 	}
 	s.mu.Lock()

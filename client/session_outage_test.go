@@ -184,7 +184,7 @@ func TestWorkGoesOnInSilence(t *testing.T) {
 			b.set(func() { b.refuse = nil })
 			s.reconnected()
 			r, m := s.changed(1)
-			if m[0].Cause != CauseRenew {
+			if m[0].Cause != protocol.CauseRenew {
 				t.Errorf("got %+v", m[0])
 			}
 			s.p.refuse(r, protocol.SessionNotFound, "")
@@ -441,7 +441,7 @@ func TestSessionExpiresWithItsTimeoutOrItsCloseGrace(t *testing.T) {
 
 func TestWhatProvesThatTheBrokerIsDown(t *testing.T) {
 	refused := &net.OpError{Op: "dial", Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)}
-	goodbye, failed := &StatusError{Status: protocol.Draining}, &StatusError{Status: protocol.StoreFailed}
+	goodbye, failed := &StatusError{Status: StatusDraining}, &StatusError{Status: StatusStoreFailed}
 	direct, proxy, cluster := route{}, route{behindProxy: true}, route{failsOver: true}
 	continuing := []OutageRule{ContinueWhileDown, ContinueInOutage}
 	for name, c := range map[string]struct {
@@ -454,7 +454,7 @@ func TestWhatProvesThatTheBrokerIsDown(t *testing.T) {
 		"a failed store":            {failed, direct, continuing},
 		"silence":                   {os.ErrDeadlineExceeded, direct, nil},
 		"a reset":                   {syscall.ECONNRESET, direct, nil},
-		"a broker at its limit":     {&StatusError{Status: protocol.TooManyConnections}, direct, nil},
+		"a broker at its limit":     {&StatusError{Status: StatusTooManyConnections}, direct, nil},
 		"a refusal behind a proxy":  {refused, proxy, nil},
 		"a goodbye through a proxy": {goodbye, proxy, []OutageRule{ContinueInOutage}},
 		"a refusal by a node":       {refused, cluster, nil},

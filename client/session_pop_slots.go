@@ -66,7 +66,7 @@ func isRefusedUnread(status protocol.Status) bool {
 // it gives r the number of the first of those, so that r can be sent again. before is the slot's state before r.
 func (before popSlot) correctSequence(err error, r *protocol.PopRequest) bool {
 	e, ok := err.(*StatusError)
-	if !ok || e.Status != protocol.Invalid || !before.lost || e.Detail < before.lostFrom || e.Detail > before.sequence {
+	if !ok || e.Status != StatusInvalid || !before.lost || e.Detail < before.lostFrom || e.Detail > before.sequence {
 		return false
 	}
 	r.Sequence, r.PreviousLost = e.Detail, e.Detail > before.lostFrom || before.lostFromFlag

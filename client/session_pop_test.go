@@ -34,7 +34,7 @@ func TestPop(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		answer := popAnswer(
 			messageRecord(t, 40, codec.Message{Tag: "tag", Key: "key", OrderKey: "order", UniqueKey: "unique", Body: []byte("one"),
-				Properties: []Property{{Name: "a", Value: "1"}, {Name: "b", Value: "2"}}}),
+				Properties: []codec.Property{{Name: "a", Value: "1"}, {Name: "b", Value: "2"}}}),
 			messageRecord(t, 41, codec.Message{Body: []byte("two")}))
 		answer.Rows[1].Checkpoint = []byte("check")
 		answer.Rows[1].RenewalsLeft, answer.Rows[1].BudgetMs = protocol.UnlimitedRenewals, protocol.UnlimitedBudget
@@ -47,7 +47,7 @@ func TestPop(t *testing.T) {
 		body, err := d.Body()
 		ok(t, err)
 		value, found := d.Property("b")
-		if d.ID != codec.NewMessageID(7, 4136) || d.Topic != "t" || d.Queue != 5 || d.Offset != 40 || d.Tag() != "tag" || d.Key() != "key" ||
+		if codec.MessageID(d.ID) != codec.NewMessageID(7, 4136) || d.Topic != "t" || d.Queue != 5 || d.Offset != 40 || d.Tag() != "tag" || d.Key() != "key" ||
 			d.OrderKey() != "order" || d.UniqueKey() != "unique" || string(body) != "one" || d.Attempt != 2 || d.Token != 7<<32|1 ||
 			len(d.Receipt) != protocol.ReceiptBytes || d.Failures != 1 || d.RenewalsLeft() != 3 || d.Budget() != 90*time.Second ||
 			!d.BornAt.Equal(time.UnixMilli(1_700_000_000_123)) || len(d.Properties()) != 2 || value != "2" || !found || d.Err() != nil {
@@ -537,7 +537,7 @@ func TestAbandonedPop(t *testing.T) {
 			t.Fatalf("got %+v", m)
 		}
 		for i, e := range m.Entries {
-			if !bytes.Equal(e.Receipt, answer.Rows[i].Receipt) || e.Ordinal != 1 || e.Cause != CauseUnseen || e.InvisibleMs != 0 {
+			if !bytes.Equal(e.Receipt, answer.Rows[i].Receipt) || e.Ordinal != 1 || e.Cause != protocol.CauseUnseen || e.InvisibleMs != 0 {
 				t.Errorf("got %+v", e)
 			}
 		}
@@ -573,7 +573,7 @@ func TestDamagedRecords(t *testing.T) {
 				batch := p.popped(s, record, good)
 				d := batch.Deliveries[0]
 				var status *StatusError
-				if _, err := d.Body(); !errors.As(err, &status) || status.Status != protocol.Unreadable || d.Err() != err {
+				if _, err := d.Body(); !errors.As(err, &status) || status.Status != StatusUnreadable || d.Err() != err {
 					t.Errorf("body: %v, err: %v", err, d.Err())
 				}
 				if d.Key() != "" || d.Properties() != nil || d.Topic != "t" || len(d.Receipt) == 0 {

@@ -53,7 +53,7 @@ func reclaimed(s *Session, request *protocol.RegisterRequest, answer *protocol.R
 		results[i] = Reclaimed{Token: from.Token, Ago: time.Duration(from.AgoMs) * time.Millisecond, session: s}
 		if from.Status != protocol.OK {
 			results[i].Err = &StatusError{
-				Op: protocol.OpRegister, Status: from.Status, Reason: from.Reason, Message: "reclaim of the lease",
+				Op: Op(protocol.OpRegister), Status: Status(from.Status), Reason: Reason(from.Reason), Message: "reclaim of the lease",
 				Token: from.Token, Ago: results[i].Ago,
 			}
 			continue

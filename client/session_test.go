@@ -216,7 +216,7 @@ func TestHeartbeatsAfterALateAnswer(t *testing.T) {
 		// Something else is answered all the while, so that the connection is not given up.
 		for range 10 {
 			time.Sleep(time.Second)
-			wait := going(func() error { _, err := c.Stats(t.Context()); return err })
+			wait := going(func() error { _, err := c.stats(t.Context()); return err })
 			p.answer(p.expect(protocol.OpStats, nil), protocol.OK, &protocol.StatsAnswer{})
 			ok(t, wait())
 		}
@@ -446,13 +446,13 @@ func TestDrainPush(t *testing.T) {
 		p.push(protocol.OpDrain, protocol.OK, nil)
 		p.push(protocol.Opcode(0x8e), protocol.OK, nil) // of a newer broker
 		synctest.Wait()
-		if !c.Draining() {
+		if !c.isDraining() {
 			t.Error("not draining")
 		}
 		p.close()
 		b.accept()
 		synctest.Wait()
-		if c.Draining() {
+		if c.isDraining() {
 			t.Error("draining on a new connection")
 		}
 	})

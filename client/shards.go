@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/leasemq/leasemq/client/internal/answers"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -136,7 +137,7 @@ func (s *Shards) indexOfKey(key string) int { return protocol.ShardOfKey(s.names
 
 // nameRightShard completes the error of a message that belongs to the shard with an index in the broker's list.
 func (e *StatusError) nameRightShard(names []string, index int) {
-	e.RightShard, e.cause = entryAt(names, index), ErrWrongShard
+	e.RightShard, e.cause = answers.EntryAt(names, index), ErrWrongShard
 	e.Message = fmt.Sprintf("wrong shard: the key belongs to shard %s; send it there, or route over the shards %s",
 		e.RightShard, strings.Join(names, ","))
 }

@@ -49,10 +49,10 @@ func (p *ShardedProducer) SignalWithKey(ctx context.Context, job JobRef, name, k
 	})
 }
 
-// StepsOfJob calls Client.StepsOfJob on the job's shard; see JobRef.Shard.
+// StepsOfJob calls Client.ListSteps on the job's shard; see JobRef.Shard.
 func (p *ShardedProducer) StepsOfJob(ctx context.Context, job JobRef) (JobSteps, error) {
 	return onShardOf(ctx, p.shards, job, 0, func(c *Client, job JobRef) (JobSteps, error) {
-		return c.StepsOfJob(ctx, job)
+		return c.ListSteps(ctx, StepsOptions{Job: job})
 	})
 }
 

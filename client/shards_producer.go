@@ -54,7 +54,7 @@ func (p *ShardedProducer) anyShard() int {
 }
 
 // isUp reports whether the client is connected to a broker that is not shutting down.
-func (c *Client) isUp() bool { return c.link.connected() && !c.Draining() }
+func (c *Client) isUp() bool { return c.link.connected() && !c.isDraining() }
 
 // refusal returns the error of a send that must not wait for the shard, or nil.
 func (p *ShardedProducer) refusal(shard int) error {

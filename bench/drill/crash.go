@@ -15,6 +15,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 const (
@@ -137,7 +138,7 @@ func (run *crashRun) start(ctx context.Context, addr string) (producers, consume
 		return nil, nil, err
 	}
 	if err = rig.NeedTopic(ctx, clients[0], crashTopic, run.o.Queues); err == nil {
-		err = plumbing.CreateGroup(ctx, clients[0], crashGroup, client.GroupRules{InvisibleMs: uint32(crashLease.Milliseconds())})
+		err = plumbing.CreateGroup(ctx, clients[0], crashGroup, protocol.GroupRules{InvisibleMs: uint32(crashLease.Milliseconds())})
 	}
 	if err != nil {
 		rig.CloseAll(clients)

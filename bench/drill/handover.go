@@ -15,6 +15,7 @@ import (
 	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 const (
@@ -149,7 +150,7 @@ func Handover(ctx context.Context, o HandoverOptions) (report HandoverReport, er
 }
 
 func (h *handover) prepare(ctx context.Context) error {
-	rules := client.GroupRules{
+	rules := protocol.GroupRules{
 		HeartbeatMs: uint32(h.o.Heartbeat.Milliseconds()), SessionTimeoutMs: uint32(h.o.Timeout.Milliseconds()),
 	}
 	if err := plumbing.CreateGroup(ctx, h.client, handoverGroup, rules); err != nil {

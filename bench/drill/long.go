@@ -14,6 +14,7 @@ import (
 	"github.com/leasemq/leasemq/bench/internal/relay"
 	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -122,7 +123,7 @@ func prepareDeadTopic(ctx context.Context, c *client.Client) error {
 	s, err := c.Register(ctx, group, client.RegisterOptions{Create: true})
 	if err == nil {
 		_, err = s.Pop(ctx, client.PopOptions{Topic: topic, Create: true})
-		err = errors.Join(err, s.Close(ctx), c.DeleteGroup(ctx, group), c.UpdateTopicWith(ctx, topic, client.TopicOptions{UniqueKeyFor: longKeyFor}))
+		err = errors.Join(err, s.Close(ctx), admin.DeleteGroup(ctx, c, group), c.UpdateTopicWith(ctx, topic, client.TopicOptions{UniqueKeyFor: longKeyFor}))
 	}
 	if err != nil {
 		return fmt.Errorf("bench: topic %s: %w", topic, err)

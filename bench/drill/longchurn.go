@@ -10,6 +10,7 @@ import (
 	"github.com/leasemq/leasemq/bench/internal/relay"
 	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -133,16 +134,16 @@ func (l *long) makeOnce(ctx context.Context, c *client.Client, name string, rand
 		return err
 	}
 	if random.IntN(4) == 0 {
-		if err := untilDone(func() error { return c.PurgeTopic(ctx, name) }, 0); err != nil {
+		if err := untilDone(func() error { return admin.PurgeTopic(ctx, c, name) }, 0); err != nil {
 			return err
 		}
 	}
 	deletes := []func() error{
 		func() error {
-			return untilDone(func() error { return c.DeleteTopic(ctx, name) }, protocol.TopicNotFound)
+			return untilDone(func() error { return admin.DeleteTopic(ctx, c, name) }, protocol.TopicNotFound)
 		},
 		func() error {
-			return untilDone(func() error { return c.DeleteGroup(ctx, name) }, protocol.GroupNotFound)
+			return untilDone(func() error { return admin.DeleteGroup(ctx, c, name) }, protocol.GroupNotFound)
 		},
 	}
 	first := random.IntN(2)
@@ -156,7 +157,7 @@ func untilDone(change func() error, already protocol.Status) error {
 		err := change()
 		var refusal *client.StatusError
 		switch {
-		case errors.As(err, &refusal) && refusal.Status == already:
+		case errors.As(err, &refusal) && protocol.Status(refusal.Status) == already:
 			return nil
 		case !errors.Is(err, client.ErrOutcomeUnknown):
 			return err

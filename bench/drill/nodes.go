@@ -17,6 +17,7 @@ import (
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -105,14 +106,14 @@ func (c *childCluster) awaitWhole(ctx context.Context, cl *client.Client) (leade
 			default:
 			}
 		}
-		members, err := cl.Members(ctx)
+		status, err := admin.Cluster(ctx, cl)
 		if err != nil {
 			return 0, fmt.Errorf("bench: the nodes of the cluster have not caught up: %w", err)
 		}
-		behind := slices.ContainsFunc(members, func(m client.Member) bool {
+		behind := slices.ContainsFunc(status.Members, func(m admin.Member) bool {
 			return m.Role == protocol.RoleUnreachable || m.Position == 0 || m.LagBytes > 1<<20
 		})
-		leader = slices.IndexFunc(members, func(m client.Member) bool { return m.Role == protocol.RoleLeader })
+		leader = slices.IndexFunc(status.Members, func(m admin.Member) bool { return m.Role == protocol.RoleLeader })
 		if leader >= 0 && !behind {
 			return leader, nil
 		}

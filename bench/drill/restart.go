@@ -13,6 +13,7 @@ import (
 	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 const (
@@ -128,7 +129,7 @@ func fillRestart(ctx context.Context, addr string, clients []*client.Client, o R
 	if err := rig.NeedTopic(ctx, watcher, restartTopic, o.Queues); err != nil {
 		return err
 	}
-	rules := client.GroupRules{SessionTimeoutMs: 300_000, HeartbeatMs: 30_000, MaxInvisibleMs: uint32(restartLease.Milliseconds())}
+	rules := protocol.GroupRules{SessionTimeoutMs: 300_000, HeartbeatMs: 30_000, MaxInvisibleMs: uint32(restartLease.Milliseconds())}
 	for _, group := range []string{holdGroup, probeGroup} {
 		if err := plumbing.CreateGroup(ctx, watcher, group, rules); err != nil {
 			return err

@@ -17,6 +17,7 @@ import (
 	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 const (
@@ -136,7 +137,7 @@ type rounds struct {
 type roundsLoad struct {
 	args    func(start int) []string // the flags for each start, from 0
 	connect func(ctx context.Context, addr string, n int) ([]*client.Client, error)
-	rules   client.GroupRules
+	rules   protocol.GroupRules
 	topic   client.TopicOptions
 	perS    int                                                            // per producer; 0 means sendsPerS
 	mayFill bool                                                           // disks fill up, so STORE_FULL is no failure
@@ -327,7 +328,7 @@ func (r *rounds) startBroker(ctx context.Context, listen string) (*bench.Child, 
 }
 
 // roundsRules are the rules of both groups. prepare adds limits on attempts for the workers.
-var roundsRules = client.GroupRules{SessionTimeoutMs: 30_000, BackOffMinMs: 100, BackOffMaxMs: 1000}
+var roundsRules = protocol.GroupRules{SessionTimeoutMs: 30_000, BackOffMinMs: 100, BackOffMaxMs: 1000}
 
 // prepare creates the topic and the groups.
 func (r *rounds) prepare(ctx context.Context) error {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -68,12 +69,12 @@ func startBrokers(v version, p path) *brokers {
 func (b *brokers) leader() *node {
 	name := b.nodes[0].name
 	await("a whole cluster", func(ctx context.Context) bool {
-		status, err := b.client.Cluster(ctx)
+		status, err := admin.Cluster(ctx, b.client)
 		if err != nil || len(b.nodes) == 1 {
 			return err == nil
 		}
 		name = status.Leader().Name
-		return !slices.ContainsFunc(status.Members, func(m client.Member) bool {
+		return !slices.ContainsFunc(status.Members, func(m admin.Member) bool {
 			return m.Role != protocol.RoleLeader && m.Role != protocol.RoleFollower
 		})
 	})

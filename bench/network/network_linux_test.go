@@ -14,6 +14,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 
@@ -253,9 +254,9 @@ func (w *worker) missesAnswers() {
 			answered <- answer{batch, err}
 		}()
 		await(w.t, "the message is leased", func() bool {
-			groups, err := w.place.admin.ListGroups(w.t.Context())
+			groups, err := admin.ListGroups(w.t.Context(), w.place.admin)
 			w.try(err)
-			return slices.ContainsFunc(groups, func(g client.GroupSummary) bool { return g.Name == w.name && g.Leased == 1 })
+			return slices.ContainsFunc(groups, func(g admin.GroupSummary) bool { return g.Name == w.name && g.Leased == 1 })
 		})
 	})
 	a := <-answered

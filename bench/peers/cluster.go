@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/bench"
-	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -122,12 +122,12 @@ func (r *oursClusterRunning) awaitWhole(ctx context.Context) (int, error) {
 	}
 	defer c.Close()
 	for ; ; time.Sleep(20 * time.Millisecond) {
-		members, err := c.Members(ctx)
+		status, err := admin.Cluster(ctx, c)
 		if err != nil {
 			return 0, fmt.Errorf("the members of the cluster: %w", err)
 		}
-		leader := slices.IndexFunc(members, func(m client.Member) bool { return m.Role == protocol.RoleLeader })
-		if leader >= 0 && !slices.ContainsFunc(members, func(m client.Member) bool { return m.Position == 0 }) {
+		leader := slices.IndexFunc(status.Members, func(m admin.Member) bool { return m.Role == protocol.RoleLeader })
+		if leader >= 0 && !slices.ContainsFunc(status.Members, func(m admin.Member) bool { return m.Position == 0 }) {
 			return leader, nil
 		}
 	}

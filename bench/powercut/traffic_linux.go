@@ -13,6 +13,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench/drill"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 const (
@@ -163,7 +164,7 @@ func drain(ctx context.Context, addr string, ledger *drill.Ledger) error {
 	}
 	defer c.Close()
 	for pending := uint64(1); pending > 0; {
-		if _, pending, err = c.ListDelayed(ctx, topic, time.Time{}, 1); err != nil {
+		if pending, err = admin.CountDelayed(ctx, c, topic); err != nil {
 			return err
 		}
 		err := consumeUntil(ctx, c, ledger, func(b *client.Batch) bool { return len(b.Deliveries) == 0 && b.Leased+b.Waiting == 0 })

@@ -10,6 +10,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -61,21 +62,17 @@ func TestListsHaveEachDelayedJobOnceWhileJobsAreEdited(t *testing.T) {
 	for n := range lists {
 		listers.Go(func() {
 			seen := map[string]bool{}
-			for pages := c.DelayedPages("jobs", time.Time{}); ; <-edited {
-				page, err := pages.Next(ctx, 7+50*n)
-				for _, job := range page {
-					if seen[job.UniqueKey] {
-						t.Errorf("list %d repeats the job %s", n, job.UniqueKey)
-						return
-					}
-					seen[job.UniqueKey] = true
-				}
-				if len(page) == 0 {
-					if err != nil || len(seen) != jobs {
-						t.Errorf("list %d has %d of %d jobs: %v", n, len(seen), jobs, err)
-					}
+			for job, err := range admin.ListDelayed(ctx, c, "jobs", admin.DelayedQuery{PageSize: 7 + 50*n}) {
+				if err != nil || seen[job.UniqueKey] {
+					t.Errorf("list %d has failed, or repeats a job: %+v, %v", n, job, err)
 					return
 				}
+				if seen[job.UniqueKey] = true; len(seen)%(7+50*n) == 0 {
+					<-edited
+				}
+			}
+			if len(seen) != jobs {
+				t.Errorf("list %d has %d of %d jobs", n, len(seen), jobs)
 			}
 		})
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
@@ -102,7 +103,7 @@ func TestDropAndHold(t *testing.T) {
 		stats := func(within time.Duration) error {
 			ctx, cancel := context.WithTimeout(t.Context(), within)
 			defer cancel()
-			_, err := c.Stats(ctx)
+			_, err := admin.Stats(ctx, c)
 			return err
 		}
 		for _, to := range []Direction{ToBroker, ToClients} {
@@ -145,7 +146,7 @@ func TestCutAll(t *testing.T) {
 	serve(t, func(t *testing.T, s *Server, c *client.Client) {
 		s.Drop(ToClients, protocol.OpStats, 1)
 		done := make(chan error, 1)
-		go func() { _, err := c.Stats(t.Context()); done <- err }()
+		go func() { _, err := admin.Stats(t.Context(), c); done <- err }()
 		synctest.Wait()
 		s.CutAll()
 		if err := <-done; err != nil {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -63,7 +64,7 @@ func TestBackgroundWorkBesideTraffic(t *testing.T) {
 			x.consume(group, o.Assigned)
 		}
 		time.Sleep(time.Second) // all have subscribed
-		x.must(x.c.PauseGroup(ctx, "paused", 50*time.Second))
+		x.must(admin.PauseGroup(ctx, x.c, "paused", 50*time.Second))
 		const messages = 240
 		x.send(messages)
 		x.look()
@@ -155,24 +156,24 @@ func (x *together) send(messages int) {
 func (x *together) look() {
 	c, e, ctx := x.c, x.e, x.t.Context()
 	for _, view := range []func() error{
-		func() error { return errOf(c.Stats(ctx)) },
+		func() error { return errOf(admin.Stats(ctx, c)) },
 		func() error { return errOf(c.Backlog(ctx, client.BacklogFilter{})) },
 		func() error { return errOf(c.ShowGroup(ctx, "paused")) },
 		func() error { return errOf(c.Keys(ctx, "ordered")) },
-		func() error { return errOf(c.GroupOffsets(ctx, "assigned", "jobs")) },
-		func() error { return errOf(c.MeasureGroup(ctx, "plain")) },
+		func() error { return errOf(admin.GroupOffsets(ctx, c, "assigned", "jobs")) },
+		func() error { return errOf(admin.MeasureGroup(ctx, c, "plain")) },
 		func() error { return errOf(c.TopicLimits(ctx)) },
 		func() error { return errOf(plumbing.StalledConsumers(ctx, c)) },
-		func() error { return errIn(c.Leases(ctx, "plain", client.LeaseQuery{})) },
+		func() error { return errIn(admin.Leases(ctx, c, "plain", admin.LeaseQuery{})) },
 		func() error { return errIn(c.Sessions(ctx, "plain")) },
 		func() error {
 			return errIn(c.DeadLetters(ctx, "plain", client.DeadQuery{Messages: true}))
 		},
-		func() error { return errIn(c.Actions(ctx, client.ActionFilter{})) },
+		func() error { return errIn(admin.Actions(ctx, c, admin.ActionFilter{})) },
 		func() error {
 			return errOf(c.ResetGroup(ctx, "paused", client.At(time.Now().Add(-20*time.Second)), client.ResetOptions{DryRun: true}))
 		},
-		func() error { _, _, err := c.ListDelayed(ctx, "jobs", time.Time{}, 10); return err },
+		func() error { _, err := admin.CountDelayed(ctx, c, "jobs"); return err },
 		func() error { e.AllGroups(); e.Distributions(); e.OldestLeases(); return nil },
 	} {
 		x.every(time.Second, func(int) error { return view() })

@@ -150,9 +150,8 @@ func NewJob(m *client.Message) (*Job, error) {
 	}
 	n := serial.Add(1)
 	return &Job{
-		jobDoor: jobDoor{},
-		ID:      codec.NewMessageID(1, n), Topic: sent.Topic, Group: "test", BornAt: time.Now(), payload: payload, offset: n,
-		steps: memsteps.New(new(memsteps.Clock), idleChildren{}),
+		ID: client.MessageID(codec.NewMessageID(1, n)), Topic: sent.Topic, Group: "test", BornAt: time.Now(),
+		payload: payload, offset: n, steps: memsteps.New(new(memsteps.Clock), idleChildren{}), jobDoor: jobDoor{},
 	}, nil
 }
 
@@ -160,7 +159,7 @@ func NewJob(m *client.Message) (*Job, error) {
 type idleChildren struct{}
 
 func (idleChildren) Send(*client.Message) (client.MessageID, error) {
-	return codec.NewMessageID(1, serial.Add(1)), nil
+	return client.MessageID(codec.NewMessageID(1, serial.Add(1))), nil
 }
 func (idleChildren) End(client.MessageID) (client.JobEnd, error) { return client.JobEnd{}, nil }
 func (idleChildren) Cancel(client.MessageID)                     {}

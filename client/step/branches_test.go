@@ -15,6 +15,7 @@ import (
 	"github.com/leasemq/leasemq/client/step"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 func inBothWorlds(t *testing.T, test func(*world)) {
@@ -171,7 +172,7 @@ func TestARetryWaitsForASiblingWithAWarningUntilTheJobStalls(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			onBroker(t, func(w *world) {
 				w.progressTimeout = 0
-				w.must(plumbing.UpdateGroup(w.ctx, w.client, "tasks", client.GroupRules{StalledMs: uint64(stalledAfter.Milliseconds())}))
+				w.must(plumbing.UpdateGroup(w.ctx, w.client, "tasks", protocol.GroupRules{StalledMs: uint64(stalledAfter.Milliseconds())}))
 				job := w.startTask(func(ctx context.Context) (string, error) {
 					if name == "unsaved" {
 						return "", w.feedAndRead(ctx, func(f func() error) { go f() }, working)
@@ -196,7 +197,7 @@ func TestACompensationSeesABookingThatMadeNoProgress(t *testing.T) {
 	const stalledAfter, booking = 20 * time.Second, 2 * time.Minute
 	onBroker(t, func(w *world) {
 		w.progressTimeout = 0
-		w.must(plumbing.UpdateGroup(w.ctx, w.client, "tasks", client.GroupRules{StalledMs: uint64(stalledAfter.Milliseconds())}))
+		w.must(plumbing.UpdateGroup(w.ctx, w.client, "tasks", protocol.GroupRules{StalledMs: uint64(stalledAfter.Milliseconds())}))
 		job := w.startTask(func(ctx context.Context) (string, error) {
 			g, branch := errgroup.WithContext(ctx)
 			booked := "nothing"
@@ -234,7 +235,7 @@ func TestAFailedChildLetsABookingFinishWithoutProgress(t *testing.T) {
 	declined := args{-1}
 	onBroker(t, func(w *world) {
 		w.progressTimeout = 0
-		w.must(plumbing.UpdateGroup(w.ctx, w.client, "tasks", client.GroupRules{StalledMs: uint64(stalledAfter.Milliseconds())}))
+		w.must(plumbing.UpdateGroup(w.ctx, w.client, "tasks", protocol.GroupRules{StalledMs: uint64(stalledAfter.Milliseconds())}))
 		job := w.start(func(ctx context.Context) (string, error) {
 			g, branch := errgroup.WithContext(ctx)
 			booked, isReplay := "nothing", w.count("start") > 1
@@ -269,7 +270,7 @@ func TestAPostponementLetsASiblingFinishWithoutProgress(t *testing.T) {
 	const stalledAfter = 20 * time.Second
 	onBroker(t, func(w *world) {
 		w.progressTimeout = 0
-		w.must(plumbing.UpdateGroup(w.ctx, w.client, "tasks", client.GroupRules{StalledMs: uint64(stalledAfter.Milliseconds())}))
+		w.must(plumbing.UpdateGroup(w.ctx, w.client, "tasks", protocol.GroupRules{StalledMs: uint64(stalledAfter.Milliseconds())}))
 		w.wantResult(w.startTask(func(ctx context.Context) (string, error) {
 			g, branch := errgroup.WithContext(ctx)
 			g.Go(func() error {

@@ -14,7 +14,6 @@ import (
 	"github.com/leasemq/leasemq/client/internal/taskjson"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/internal/work/attempt"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 type beforeSendKey struct{}
@@ -156,14 +155,14 @@ func All(ctx context.Context, name string, children []Child, options ...Option) 
 	failed := &FailedError{Step: name, TimedOut: timedOut}
 	for i, c := range ended {
 		switch c.State {
-		case protocol.StepDone:
+		case client.StepDone:
 			if err := children[i].deliver(&c); errors.Is(err, task.ErrNoResult) { // no deployment can supply it
 				a.Misfit(name, false)
 				failed.Children = append(failed.Children, FailedChild{c.Key, c.ID, client.EndingDone, noResultReason})
 			} else if err != nil {
 				return a.Decline(fmt.Errorf("cannot decode the result of child %s of step %q: %w", c.ID, name, err))
 			}
-		case protocol.StepTimedOut:
+		case client.StepTimedOut:
 			failed.Children = append(failed.Children, FailedChild{c.Key, c.ID, client.EndingCancelled, string(c.Value)})
 		default:
 			failed.Children = append(failed.Children, FailedChild{c.Key, c.ID, c.Ending, string(c.Value)})

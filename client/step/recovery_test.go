@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/client/clienttest"
 	"github.com/leasemq/leasemq/client/step"
 	"github.com/leasemq/leasemq/client/task"
@@ -311,7 +312,7 @@ func TestOnlyARetryFromAStepUndoesAHandledFailureAndItChangesTheKeys(t *testing.
 			w.retry(job)
 			w.wantDead(job, "--from-step")
 		}
-		w.must(w.client.RetryFromStep(w.ctx, job.Ref(), "reserve"))
+		w.must(admin.RetryFromStep(w.ctx, w.client, job.Ref(), "reserve"))
 		w.wantResult(job, "uses of the key: 1")
 		w.wantCount("first", 2)
 	})

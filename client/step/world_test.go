@@ -21,6 +21,7 @@ import (
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // world runs the tasks of a test, either in a tasktest.Queue or on a broker with one handler and a fake clock.
@@ -93,7 +94,7 @@ func onBroker(t *testing.T, test func(*world), options ...func(*broker.Options))
 		w.client, err = client.Dial(w.ctx, "broker", client.Options{Dialer: w.server.Dial, Logger: slog.New(slog.NewTextHandler(&w.log, nil))})
 		w.must(err)
 		t.Cleanup(func() { w.client.Close() })
-		w.must(plumbing.CreateGroup(w.ctx, w.client, "tasks", client.GroupRules{BackOffMinMs: 100, BackOffMaxMs: 100}))
+		w.must(plumbing.CreateGroup(w.ctx, w.client, "tasks", protocol.GroupRules{BackOffMinMs: 100, BackOffMaxMs: 100}))
 		w.sender = w.client.Producer(client.ProducerOptions{Create: true})
 		test(w)
 	})

@@ -17,6 +17,7 @@ import (
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // testBroker is a real broker with a fake clock, and a client of it.
@@ -77,7 +78,7 @@ func (b *testBroker) startWorker(mux *task.Mux) (stop func()) {
 // shortenBackOff saves a test the simulation of many hours. The group's other rules stay.
 func (b *testBroker) shortenBackOff(group string) {
 	b.t.Helper()
-	check(b.t, plumbing.UpdateGroup(b.t.Context(), b.client, group, client.GroupRules{BackOffMinMs: 100, BackOffMaxMs: 100}))
+	check(b.t, plumbing.UpdateGroup(b.t.Context(), b.client, group, protocol.GroupRules{BackOffMinMs: 100, BackOffMaxMs: 100}))
 }
 
 func check(t testing.TB, err error) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/client/task/tasktest"
 )
@@ -58,7 +59,7 @@ func TestCancelRecallsADelayedJobBeforeAndAfterTheFirstWorker(t *testing.T) {
 		late, err := report.Send(t.Context(), b.producer, task.None{}, task.Delay(time.Hour))
 		check(t, err)
 		check(t, late.Cancel(t.Context()))
-		if _, pending, err := b.client.ListDelayed(t.Context(), task.DefaultTopic, time.Time{}, 1); err != nil || pending != 0 {
+		if pending, err := admin.CountDelayed(t.Context(), b.client, task.DefaultTopic); err != nil || pending != 0 {
 			t.Errorf("%d jobs are still delayed, and the error is %v", pending, err)
 		}
 	})

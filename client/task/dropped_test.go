@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/client/task"
 )
 
@@ -50,7 +51,7 @@ func TestARemovedScheduleIsDeletedAfterTheDeployAndReturnsWithARollback(t *testi
 		stopOld()
 		b.wantSchedulesLater()
 		var logged bool
-		for a, err := range b.client.Actions(t.Context(), client.ActionFilter{}) {
+		for a, err := range admin.Actions(t.Context(), b.client, admin.ActionFilter{}) {
 			check(t, err)
 			logged = logged || a.Name == "schedule delete" && strings.HasPrefix(a.Details, "cleanup")
 		}
@@ -77,7 +78,7 @@ func TestAScheduleStaysWithoutProofThatItsProgramHasRemovedIt(t *testing.T) {
 			b.deploy(withoutSchedule("a"))
 		},
 		"a pause": func(t *testing.T, b *testBroker) {
-			_, err := b.client.PauseSchedule(t.Context(), "cleanup")
+			_, err := admin.PauseSchedule(t.Context(), b.client, "cleanup")
 			check(t, err)
 			b.deploy(withoutSchedule("a"))
 		},

@@ -9,6 +9,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/client/outbox"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/client/task/tasktest"
@@ -110,10 +111,10 @@ func TestRightToCancelSufficesForTheRefOfAJob(t *testing.T) {
 	withBroker(t, func(t *testing.T, b *testBroker) {
 		ref := add.Job(b.producer, send(t, b.producer, add, pair{1, 2}, task.Delay(time.Hour)).ID).Ref()
 		const password = "a password for a test"
-		cancel, err := client.ParseRight("cancel topic:" + ref.Topic)
+		cancel, err := admin.ParseRight("cancel topic:" + ref.Topic)
 		check(t, err)
-		check(t, b.client.AddUser(t.Context(), "root", password))
-		check(t, b.dialAs("root", password).AddUser(t.Context(), "shop", password, cancel))
+		check(t, admin.AddUser(t.Context(), b.client, "root", password, nil))
+		check(t, admin.AddUser(t.Context(), b.dialAs("root", password), "shop", password, nil, cancel))
 		_, err = b.dialAs("shop", password).CancelJob(t.Context(), ref)
 		check(t, err)
 	})

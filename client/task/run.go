@@ -102,7 +102,7 @@ func (mux *Mux) tasksOf(topic string) (list []client.DeclaredTask) {
 
 // groupOf returns what the options and the tasks say about the group of a topic.
 func (mux *Mux) groupOf(topic string, profile *protocol.Profile, o *client.ConsumerOptions) declare.Group {
-	g := declare.Group{Name: topic, Stated: client.GroupRules{Ordered: o.Ordered, Fair: o.Fair}, Retries: taskinfo.RetriesByTopic(mux)[topic]}
+	g := declare.Group{Name: topic, Stated: protocol.GroupRules{Ordered: o.Ordered, Fair: o.Fair}, Retries: taskinfo.RetriesByTopic(mux)[topic]}
 	g.All = profile.Complete(g.Stated)
 	for _, r := range mux.routes {
 		if r.topic == topic {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/client/task/tasktest"
 )
@@ -92,7 +93,7 @@ func TestJobThatNoWorkerCanRunIsDeadAfterAnHourAndTheGroupsLimit(t *testing.T) {
 			if ended, ok := errors.AsType[*task.JobError](err); !ok || !strings.HasPrefix(ended.Reason, reason) {
 				t.Errorf("got %v, want a dead job with %s", err, reason)
 			}
-			letter, _, err := b.client.ShowDead(t.Context(), task.DefaultTopic, job.ID)
+			letter, _, err := admin.ShowDead(t.Context(), b.client, task.DefaultTopic, job.ID)
 			check(t, err)
 			if took := letter.DiedAt.Sub(began); letter.Failures != 25 || took < time.Hour || took > 62*time.Minute {
 				t.Errorf("%s: dead after %v and %d failures", reason, took, letter.Failures)
@@ -189,7 +190,7 @@ func TestCronSendsOneJobPerTickAndKeepsAPause(t *testing.T) {
 		b.startWorker(&mux)
 		stop()
 		time.Sleep(2 * time.Minute)
-		_, err := b.client.PauseSchedule(t.Context(), "tick")
+		_, err := admin.PauseSchedule(t.Context(), b.client, "tick")
 		check(t, err)
 		b.startWorker(&mux)
 		time.Sleep(2 * time.Minute)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/client/task/tasktest"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
@@ -79,10 +80,10 @@ func TestWorkerThatMayNotStoreItsRuleStartsOnlyIfItGetsIt(t *testing.T) {
 		check(t, b.client.CreateGroupWith(t.Context(), "tasks", client.GroupOptions{}))
 		check(t, plumbing.SetUniqueRules(t.Context(), b.client, "tasks", []plumbing.UniqueRule{{Tag: "preset", ForMs: 1000}}))
 		const password = "a password for a test"
-		topic, _ := client.ParseRight("consume topic:tasks")
-		group, _ := client.ParseRight("consume group:tasks")
-		check(t, b.client.AddUser(t.Context(), "root", password))
-		check(t, b.dialAs("root", password).AddUser(t.Context(), "shop", password, topic, group))
+		topic, _ := admin.ParseRight("consume topic:tasks")
+		group, _ := admin.ParseRight("consume group:tasks")
+		check(t, admin.AddUser(t.Context(), b.client, "root", password, nil))
+		check(t, admin.AddUser(t.Context(), b.dialAs("root", password), "shop", password, nil, topic, group))
 		worker := b.dialAs("shop", password)
 		run := func(name string, window time.Duration) error {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)

@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/text/timetext"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 // actionLine is the JSON form of an administrative action.
@@ -35,7 +35,7 @@ type actionLine struct {
 	Address  string    `json:"address"`
 }
 
-func actionLineOf(x *client.Action) actionLine {
+func actionLineOf(x *admin.Action) actionLine {
 	line := actionLine{
 		Time: x.Time.UTC(), ForS: timetext.Seconds(x.For), Requests: x.Requests, Action: x.Name, Result: resultOf(x), Error: x.Error, Topic: x.Topic, Group: x.Group,
 		Consumer: x.ConsumerID, Messages: x.Messages, Names: strings.Fields(x.Names), Details: x.Details, User: x.User, Client: x.ClientInfo, Address: x.Address,
@@ -46,15 +46,15 @@ func actionLineOf(x *client.Action) actionLine {
 	return line
 }
 
-func resultOf(x *client.Action) string {
-	if x.Status == protocol.OK {
+func resultOf(x *admin.Action) string {
+	if x.Status == client.StatusOK {
 		return "done"
 	}
 	return x.Status.String()
 }
 
 // actionSubject formats the ABOUT column: the request count, the consumer, the first three names and the details.
-func actionSubject(x *client.Action) string {
+func actionSubject(x *admin.Action) string {
 	var list []string
 	if x.Requests > 1 {
 		list = append(list, fmt.Sprintf("%d requests", x.Requests))
@@ -76,7 +76,7 @@ func actionSubject(x *client.Action) string {
 }
 
 // actorText formats the logged-in user, if there is one, and the client's description of itself.
-func actorText(x *client.Action) string {
+func actorText(x *admin.Action) string {
 	who := cmp.Or(escaped(x.ClientInfo), "-")
 	if x.User != "" {
 		who = "user " + escaped(x.User) + ", " + who
@@ -85,7 +85,7 @@ func actorText(x *client.Action) string {
 }
 
 func (a *app) actionsCommand() *cobra.Command {
-	var f client.ActionFilter
+	var f admin.ActionFilter
 	c := &cobra.Command{
 		Use:   "actions",
 		Short: "List administrative actions and who performed them",
@@ -130,11 +130,11 @@ the current leader. The other nodes keep theirs in the directory actions/ of the
 	return c
 }
 
-func (a *app) listActions(ctx context.Context, c *client.Client, f client.ActionFilter) error {
+func (a *app) listActions(ctx context.Context, c *client.Client, f admin.ActionFilter) error {
 	damaged := 0
 	f.Damaged, f.AnswerWithin = func(entries int) { damaged += entries }, a.timeout
-	toJSON := func(x *client.Action) any { return actionLineOf(x) }
-	n, err := printWhileListing(a, c.Actions(ctx, f), 0, "WHEN\tACTION\tTOPIC\tGROUP\tMESSAGES\tRESULT\tBY\tABOUT", toJSON, actionRow)
+	toJSON := func(x *admin.Action) any { return actionLineOf(x) }
+	n, err := printWhileListing(a, admin.Actions(ctx, c, f), 0, "WHEN\tACTION\tTOPIC\tGROUP\tMESSAGES\tRESULT\tBY\tABOUT", toJSON, actionRow)
 	if err != nil {
 		return err
 	}
@@ -148,7 +148,7 @@ func (a *app) listActions(ctx context.Context, c *client.Client, f client.Action
 	return nil
 }
 
-func actionRow(x *client.Action) string {
+func actionRow(x *admin.Action) string {
 	return fmt.Sprintf("%s\t%s\t%s\t%s\t%d\t%s\t%s, %s\t%s", shownMoment(x.Time), escaped(x.Name), cmp.Or(escaped(x.Topic), "-"),
 		cmp.Or(escaped(x.Group), "-"), x.Messages, resultOf(x), actorText(x), escaped(x.Address), actionSubject(x))
 }

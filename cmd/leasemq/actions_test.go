@@ -15,6 +15,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 )
 
@@ -75,7 +76,7 @@ func TestWhoDidWhat(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer hostile.Close()
-	if err := hostile.ResumeGroup(within(t), "billing"); err != nil {
+	if err := admin.ResumeGroup(within(t), hostile, "billing"); err != nil {
 		t.Fatal(err)
 	}
 	if text := at(t, b, "", "actions", "--max", "1").stdout; !strings.Contains(text, `\x1b[2J\nroot`+"\uFFFD<b>, 127.0.0.1:") || strings.Count(text, "\n") != 2 {
@@ -198,7 +199,7 @@ func TestTableOfActions(t *testing.T) {
 	}
 	defer c.Close()
 	for range 3 {
-		if err := c.DeleteTopic(within(t), "gone"); !errors.Is(err, client.ErrTopicNotFound) {
+		if err := admin.DeleteTopic(within(t), c, "gone"); !errors.Is(err, client.ErrTopicNotFound) {
 			t.Fatal(err)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 // benchData is what a broker stores in the topics of a benchmark. Workloads do not delete these topics, because the
@@ -48,7 +49,7 @@ func (a *app) readBenchData(ctx context.Context, c *client.Client, s *bench.Sett
 			data.messages[t.Name] += rows[0].Delayed
 		}
 	}
-	stats, _ := c.Stats(ctx) // the user may lack the right
+	stats, _ := admin.Stats(ctx, c) // the user may lack the right
 	for _, stat := range stats {
 		if stat.Name == "log_appended" {
 			data.logBytes = stat.Value

@@ -15,6 +15,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
@@ -588,8 +589,8 @@ func killAbove(t *testing.T, b *bench.Child, figure string, value uint64) {
 	c, ctx := dial(t, b), within(t)
 	go func() {
 		for above := false; !above && ctx.Err() == nil; time.Sleep(time.Millisecond) {
-			stats, _ := c.Stats(ctx)
-			above = slices.ContainsFunc(stats, func(s client.Stat) bool { return s.Name == figure && s.Value > value })
+			stats, _ := admin.Stats(ctx, c)
+			above = slices.ContainsFunc(stats, func(s admin.Stat) bool { return s.Name == figure && s.Value > value })
 		}
 		b.Kill()
 	}()

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/text/timetext"
 )
@@ -144,7 +145,7 @@ func (a *app) drainBroker(ctx context.Context, c *client.Client, wait time.Durat
 func (a *app) drainStatus(ctx context.Context, c *client.Client) (held uint64, left time.Duration, err error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	stats, err := c.Stats(ctx)
+	stats, err := admin.Stats(ctx, c)
 	for _, s := range stats {
 		switch s.Name {
 		case "leases":

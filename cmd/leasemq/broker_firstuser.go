@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/config/secretfile"
 	"github.com/leasemq/leasemq/internal/web/console"
 	"github.com/leasemq/leasemq/protocol"
@@ -110,5 +111,5 @@ func (u firstUserFlags) add(ctx context.Context, own *ownClient, password string
 		return err
 	}
 	defer c.Close()
-	return c.AddUser(ctx, u.name, password)
+	return admin.AddUser(ctx, c, u.name, password, nil)
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 )
@@ -29,7 +30,7 @@ func TestTheFirstUserIsCreatedOnlyOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	if users, err := c.Users(t.Context()); err != nil || len(users) != 1 {
+	if users, err := admin.Users(t.Context(), c); err != nil || len(users) != 1 {
 		t.Errorf("users: %v, %v", users, err)
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -193,7 +194,7 @@ func lives(t *testing.T, b *bench.Child, c *client.Client) {
 		t.Fatalf("the broker has ended:\n%s", b.LastLines())
 	default:
 	}
-	if _, err := c.Stats(within(t)); err != nil {
+	if _, err := admin.Stats(within(t), c); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -266,7 +267,7 @@ func TestFullDiskHealsByDeletingTheTopic(t *testing.T) {
 		}
 		holding(t, c, 3)
 		f.fill()
-		if err := c.DeleteTopic(within(t), "t"); err != nil {
+		if err := admin.DeleteTopic(within(t), c, "t"); err != nil {
 			t.Fatalf("the topic cannot be deleted: %v", err)
 		}
 		eventually(t, "a topic could be made", func() error { return c.CreateTopicWith(within(t), "t", client.TopicOptions{Queues: 4}) })
@@ -491,7 +492,7 @@ func TestDiskFilledByOthersBeforeTheFirstSnapshotIsDrained(t *testing.T) {
 				}
 				reused = uint64(info.Size())
 			}
-			stats, err := c.Stats(within(t))
+			stats, err := admin.Stats(within(t), c)
 			for _, s := range stats {
 				if s.Name == "disk_reserve_bytes" && s.Value+reused < 2*batches*perBatch*keyBytes+beside {
 					return fmt.Errorf("%d bytes are held", s.Value)

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/cluster/standby"
 	"github.com/leasemq/leasemq/internal/text/timetext"
 	"github.com/leasemq/leasemq/protocol"
@@ -67,7 +68,7 @@ func (a *app) askToMove(ctx context.Context, c *client.Client, r protocol.MoveRe
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
 	err := sendMove(ctx, c, r)
-	if refused, ok := errors.AsType[*client.StatusError](err); ok && refused.Status == protocol.Invalid {
+	if refused, ok := errors.AsType[*client.StatusError](err); ok && refused.Status == client.StatusInvalid {
 		return fmt.Errorf("%w: %s", errNothingDone, refused.Message)
 	}
 	return err
@@ -206,7 +207,7 @@ func (a *app) awaitStandbys(ctx context.Context, c *client.Client, began time.Ti
 func (a *app) statsByName(ctx context.Context, c *client.Client) (map[string]uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	list, err := c.Stats(ctx)
+	list, err := admin.Stats(ctx, c)
 	stats := map[string]uint64{}
 	for _, s := range list {
 		stats[s.Name] = s.Value

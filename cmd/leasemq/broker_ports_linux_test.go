@@ -137,7 +137,7 @@ func loginAt(addr string, secured *tls.Config) func(string) string {
 			return accepted
 		case errors.Is(err, client.ErrLoginFailed):
 			return rejected
-		case refused && refusal.Op == protocol.OpLogin && refusal.Status == protocol.Internal:
+		case refused && protocol.Opcode(refusal.Op) == protocol.OpLogin && refusal.Status == client.StatusInternal:
 			return notChecked
 		}
 		return err.Error()

@@ -11,15 +11,17 @@ import (
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/bench/drill"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // sessionTimeout is short, and still long enough for a machine that is busy with other tests.
 const sessionTimeout = 5 * time.Second
 
-func workersGroup(t *testing.T, c *client.Client, rules client.GroupRules) {
+func workersGroup(t *testing.T, c *client.Client, rules protocol.GroupRules) {
 	t.Helper()
 	rules.HeartbeatMs, rules.SessionTimeoutMs = uint32(sessionTimeout.Milliseconds()/5), uint32(sessionTimeout.Milliseconds())
 	if err := plumbing.CreateGroup(within(t), c, "workers", rules); err != nil {
@@ -135,7 +137,7 @@ func TestBrokerStoppedForSomeSessionTimeouts(t *testing.T) {
 	b := startBroker(t, testdir.New(t), "")
 	c := dial(t, b)
 	const lease = 8 * time.Second
-	workersGroup(t, c, client.GroupRules{InvisibleMs: uint32(lease.Milliseconds()), MaxInvisibleMs: uint32(lease.Milliseconds())})
+	workersGroup(t, c, protocol.GroupRules{InvisibleMs: uint32(lease.Milliseconds()), MaxInvisibleMs: uint32(lease.Milliseconds())})
 	workers := startWorkers(t, b, "w", 2, drill.WorkerOptions{Workers: 3, CloseGrace: 700 * time.Millisecond})
 	const jobs = 6
 	sendJobs(t, c, jobs, time.Hour)
@@ -156,7 +158,7 @@ func TestBrokerStoppedForSomeSessionTimeouts(t *testing.T) {
 	// then no session is lost and no lease is over: the late acks are taken, of the first grant of each job,
 	awaitWorkers(t, workers, "the acks are taken", func() bool { return len(tally(workers, bench.EventSettled)) == jobs })
 	wantSettled(t, c, workers, jobs)
-	stats, err := c.Stats(within(t))
+	stats, err := admin.Stats(within(t), c)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -184,7 +186,7 @@ func takeOver(t *testing.T, c *client.Client, n int) (*client.Session, []*client
 	t.Helper()
 	ctx := within(t)
 	// Existing sessions keep the timeout with which they registered.
-	if err := plumbing.UpdateGroup(ctx, c, "workers", client.GroupRules{SessionTimeoutMs: 300_000}); err != nil {
+	if err := plumbing.UpdateGroup(ctx, c, "workers", protocol.GroupRules{SessionTimeoutMs: 300_000}); err != nil {
 		t.Fatal(err)
 	}
 	s, err := c.Register(ctx, "workers", client.RegisterOptions{})
@@ -219,7 +221,7 @@ func TestFrozenWorkers(t *testing.T) {
 			// Given workers in the middle of two jobs each, under leases of an hour,
 			b := startBroker(t, testdir.New(t), "")
 			c := dial(t, b)
-			workersGroup(t, c, client.GroupRules{})
+			workersGroup(t, c, protocol.GroupRules{})
 			frozen := startWorkers(t, b, "frozen", n, drill.WorkerOptions{Workers: 2, Lease: time.Hour})
 			awaitStat(t, c, "sessions", uint64(n))
 			jobs := 2 * n

@@ -13,6 +13,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
 	"github.com/leasemq/leasemq/internal/admin/summary"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/text/timetext"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -233,7 +234,7 @@ func (p pauseMs) note(group string) string {
 
 // fetchGroupMode asks the broker whether a group is paused and whether it is assigned.
 func fetchGroupMode(ctx context.Context, c *client.Client, group string) (groupMode, error) {
-	g, err := c.ShowGroup(ctx, group)
+	g, err := plumbing.ShowGroup(ctx, c, group)
 	if err != nil {
 		return groupMode{}, err
 	}

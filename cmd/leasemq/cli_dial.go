@@ -67,7 +67,7 @@ func (a *app) dialAt(ctx context.Context, addr string) (*client.Client, error) {
 			return nil, a.noBroker(err)
 		}
 		status, refused := errors.AsType[*client.StatusError](err)
-		if !told && refused && status.Op == protocol.OpLogin && status.Status == protocol.Internal {
+		if !told && refused && protocol.Opcode(status.Op) == protocol.OpLogin && status.Status == client.StatusInternal {
 			told = true
 			a.note("leasemq: the broker limits logins from this address; trying for some seconds")
 		}
@@ -89,7 +89,7 @@ func (a *app) dialAt(ctx context.Context, addr string) (*client.Client, error) {
 func mayBeStarting(err error) bool {
 	status, refused := errors.AsType[*client.StatusError](err)
 	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ECONNRESET) ||
-		errors.Is(err, client.ErrDraining) || errors.Is(err, io.EOF) || refused && status.Status == protocol.Internal
+		errors.Is(err, client.ErrDraining) || errors.Is(err, io.EOF) || refused && status.Status == client.StatusInternal
 }
 
 // clientOptions returns the options for every client that a command creates.

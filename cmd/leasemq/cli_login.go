@@ -132,7 +132,7 @@ func (a *app) loginRefused(err error) error {
 		return nil
 	}
 	switch {
-	case refused.Op == protocol.OpHello: // the broker refused the connection before any log-in
+	case protocol.Opcode(refused.Op) == protocol.OpHello: // the broker refused the connection before any log-in
 		return nil
 	case errors.Is(err, client.ErrLoginFailed) && a.userName() != "":
 		return fmt.Errorf("the broker at %s does not let %s in: %w", a.addr, a.userName(), refusal{refused})

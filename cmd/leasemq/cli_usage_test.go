@@ -92,7 +92,7 @@ func TestWrongCommandLines(t *testing.T) {
 			{"peek --topic t --max 0", "--max 0: 1 to 256"},
 			{"peek --topic t --max 300", "--max 300: 1 to 256"},
 			{"peek --topic t --queue 9", "no queue 9"},
-			{"delay list --topic t --max 0", "1 to 1024"},
+			{"delay list --topic t --max 0", "at least 1"},
 			{"delay list --topic t --from x", "a time like"},
 			{"delay recall --topic t x", "not the id of a delayed message"},
 			{"delay reschedule --topic t x --delay 1s", "not the id of a delayed message"},

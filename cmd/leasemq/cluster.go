@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/text/timetext"
 	"github.com/leasemq/leasemq/protocol"
@@ -70,7 +71,7 @@ The last line counts from the start of the leader's process.`,
 		Example: "  leasemq cluster list --addr a:7650,b:7650,c:7650",
 		Args:    noArguments,
 		RunE: a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
-			s, err := c.Cluster(ctx)
+			s, err := admin.Cluster(ctx, c)
 			if err != nil {
 				return err
 			}
@@ -91,7 +92,7 @@ The last line counts from the start of the leader's process.`,
 	}
 }
 
-func (a *app) printMembers(w io.Writer, s *client.ClusterStatus) {
+func (a *app) printMembers(w io.Writer, s *admin.ClusterStatus) {
 	if len(s.Members) == 0 {
 		a.note("the broker at %s is a single broker, not a node of a cluster", a.addr)
 		return
@@ -148,7 +149,7 @@ A leader that gets SIGTERM transfers the leadership by itself, so a restart does
 			ctx, cancel := context.WithTimeout(ctx, max(answers*a.timeout, a.timeout))
 			defer cancel()
 			began := time.Now()
-			from, to, err := c.TransferLead(ctx, strings.Join(args, ""))
+			from, to, err := admin.TransferLead(ctx, c, strings.Join(args, ""))
 			if err != nil {
 				return explainChange(err)
 			}
@@ -180,7 +181,7 @@ asked.`,
 		Args: cobra.MatchAll(oneArgument("the name of a node"), checkNodeNames),
 	}
 	c.RunE = a.withConfirmation(c, "node", lostWithNode, func(ctx context.Context, c *client.Client, node string) error {
-		if err := c.RemoveMember(ctx, node); err != nil {
+		if err := admin.RemoveMember(ctx, c, node); err != nil {
 			return explainChange(err)
 		}
 		return a.print(map[string]string{"removed": node}, func(w io.Writer) { fmt.Fprintf(w, "removed node %s\n", node) })
@@ -191,12 +192,16 @@ asked.`,
 // lostWithNode describes the cluster without node, for the confirmation prompt. It returns "" if the node is unknown or
 // is the leader, because the removal will be refused.
 func lostWithNode(ctx context.Context, c *client.Client, node string) (string, error) {
-	members, err := c.Members(ctx)
-	i := slices.IndexFunc(members, func(m client.Member) bool { return m.Name == node })
-	if i < 0 || members[i].Role == protocol.RoleLeader {
+	status, err := admin.Cluster(ctx, c)
+	if err != nil {
 		return "", err
 	}
-	voters := slices.DeleteFunc(members, func(m client.Member) bool { return !m.Voter || m.Name == node })
+	members := status.Members
+	i := slices.IndexFunc(members, func(m admin.Member) bool { return m.Name == node })
+	if i < 0 || members[i].Role == protocol.RoleLeader {
+		return "", nil
+	}
+	voters := slices.DeleteFunc(members, func(m admin.Member) bool { return !m.Voter || m.Name == node })
 	return fmt.Sprintf("The cluster will have %s, and will survive the loss of %d. Node %s can return only with an empty "+
 		"data directory.", counted(len(voters), "voter"), (len(voters)-1)/2, node), nil
 }
@@ -205,7 +210,7 @@ func lostWithNode(ctx context.Context, c *client.Client, node string) (string, e
 // an ordinary error instead of a usage error.
 func explainChange(err error) error {
 	status, ok := errors.AsType[*client.StatusError](err)
-	if ok && (status.Status == protocol.Invalid || status.Status == protocol.Unsupported) {
+	if ok && (status.Status == client.StatusInvalid || status.Status == client.StatusUnsupported) {
 		return errors.New(escaped(status.Message))
 	}
 	if errors.Is(err, client.ErrOutcomeUnknown) {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 // clusterCheckRollback returns the command that the Helm chart runs before a rollback. The image has no shell that could
@@ -42,7 +42,7 @@ func (a *app) clusterCheckRollback() *cobra.Command {
 	return c
 }
 
-func (a *app) askMembers(ctx context.Context) ([]client.Member, error) {
+func (a *app) askMembers(ctx context.Context) ([]admin.Member, error) {
 	c, err := a.dial(ctx)
 	if err != nil {
 		return nil, err
@@ -50,12 +50,16 @@ func (a *app) askMembers(ctx context.Context) ([]client.Member, error) {
 	defer c.Close()
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	return c.Members(ctx)
+	status, err := admin.Cluster(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	return status.Members, nil
 }
 
 // membersBeyond returns the names of the members that cannot run in a StatefulSet of so many pods. Learners count,
 // because they can become voters at any moment. One pod is a single broker, which cannot start on any member's data.
-func membersBeyond(members []client.Member, pods int) (names []string) {
+func membersBeyond(members []admin.Member, pods int) (names []string) {
 	for _, m := range members {
 		ordinal, err := strconv.Atoi(m.Name[strings.LastIndex(m.Name, "-")+1:])
 		if err != nil || ordinal >= pods || pods == 1 {

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 func TestARollbackMustKeepAllMembers(t *testing.T) {
@@ -20,9 +20,9 @@ func TestARollbackMustKeepAllMembers(t *testing.T) {
 		{"my-mq-0 my-mq-1 my-mq-4", 3, "my-mq-4"},
 		{"my-mq-0 my-mq-1 my-mq-2 my-mq-3 my-mq-4", 3, "my-mq-3 my-mq-4"},
 	} {
-		var members []client.Member
+		var members []admin.Member
 		for name := range strings.FieldsSeq(c.members) {
-			members = append(members, client.Member{Name: name})
+			members = append(members, admin.Member{Name: name})
 		}
 		if got := strings.Join(membersBeyond(members, c.pods), " "); got != c.stopped {
 			t.Errorf("%+v: got %q", c, got)

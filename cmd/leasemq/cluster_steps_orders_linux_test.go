@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/client/step"
 	"github.com/leasemq/leasemq/client/task"
 )
@@ -184,7 +185,7 @@ func (d *orderDesk) repair() {
 			continue
 		}
 		job, trouble := client.JobRef{ID: id}, n%numTroubles
-		stored, err := d.c.StepsOfJob(ctx, job)
+		stored, err := d.c.ListSteps(ctx, client.StepsOptions{Job: job})
 		released := slices.ContainsFunc(stored.Steps, func(s client.Step) bool { return s.Name == "release" })
 		d.closed[n] = m.Groups[0].State != client.JobDead || released && trouble != chargeIsDeclined && d.retries[n] >= 2
 		if d.closed[n] || err != nil {
@@ -195,7 +196,7 @@ func (d *orderDesk) repair() {
 			d.c.Signal(ctx, job, "approved", []byte("1"))
 		}
 		if trouble == chargeIsDeclined && released {
-			d.c.RetryFromStep(ctx, job, "reserve")
+			admin.RetryFromStep(ctx, d.c, job, "reserve")
 		} else {
 			d.c.RetryDead(ctx, "orders", client.DeadQuery{ID: id}, client.DeadOptions{})
 		}

@@ -226,11 +226,11 @@ func (u *upgrade) checkThatStepsContinue() {
 			return len(list.Steps) > 0 && list.Steps[0].State == state
 		})
 	}
-	advance("old", 1, "mixed", protocol.StepOpen)
+	advance("old", 1, "mixed", client.StepOpen)
 	u.restart("a", "", false)
 	u.restart("b", "", false)
 	u.leadWith("a")
-	advance("mixed", 2, "late", protocol.StepTimedOut)
+	advance("mixed", 2, "late", client.StepTimedOut)
 	u.leadWith("c")
 	u.restart("b", u.old, false) // it must be able to read the snapshot of the new release
 	u.restart("b", "", false)

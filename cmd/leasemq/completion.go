@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 // completionPatience bounds how long a shell waits for names from the broker.
@@ -105,7 +106,7 @@ func topicNames(ctx context.Context, c *client.Client) (names []string, err erro
 }
 
 func userNames(ctx context.Context, c *client.Client) (names []string, err error) {
-	users, err := c.Users(ctx)
+	users, err := admin.Users(ctx, c)
 	for _, u := range users {
 		names = append(names, u.Name)
 	}
@@ -113,7 +114,7 @@ func userNames(ctx context.Context, c *client.Client) (names []string, err error
 }
 
 func groupNames(ctx context.Context, c *client.Client) (names []string, err error) {
-	groups, err := c.ListGroups(ctx)
+	groups, err := admin.ListGroups(ctx, c)
 	for _, g := range groups {
 		names = append(names, g.Name)
 	}

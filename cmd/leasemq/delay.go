@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"regexp"
 	"slices"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
@@ -62,7 +64,7 @@ type delayedRow struct {
 	UniqueKeyBase64 []byte `json:"unique_key_base64,omitempty"`
 }
 
-func delayedRowOf(topic string, m *client.DelayedInfo) delayedRow {
+func delayedRowOf(topic string, m *admin.DelayedInfo) delayedRow {
 	r := delayedRow{ID: m.ID.String(), Topic: topic, Queue: m.Queue, Due: m.Due.UTC(), Calendar: m.Calendar, BornAt: m.BornAt.UTC(), Bytes: m.Bytes}
 	r.Key, r.KeyBase64 = messagejson.Text(m.Key)
 	r.Tag, r.TagBase64 = messagejson.Text(m.Tag)
@@ -100,22 +102,23 @@ func (a *app) delayList() *cobra.Command {
 		Args:    noArguments,
 		PreRunE: func(c *cobra.Command, _ []string) error { return checkNotEmpty(c, "tag", "order-key") },
 		RunE: a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
-			pages, rows := match.pages(c, topic, from), []delayedRow{}
-			for {
-				list, err := pages.Next(ctx, min(most-len(rows), protocol.MaxListDelayed))
+			if most < 1 {
+				return usageError{errors.New("--max must be at least 1")}
+			}
+			pending, err := admin.CountDelayed(ctx, c, topic)
+			if err != nil {
+				return err
+			}
+			rows := []delayedRow{}
+			query := admin.DelayedQuery{From: from, Tag: match.tag, OrderKey: match.orderKey, Max: most}
+			for x, err := range admin.ListDelayed(ctx, c, topic, query) {
 				if err != nil {
 					return err
 				}
-				for i := range list {
-					rows = append(rows, delayedRowOf(topic, &list[i]))
-				}
-				if len(list) == 0 || len(rows) >= most {
-					break
-				}
+				rows = append(rows, delayedRowOf(topic, x))
 			}
-			err := a.print(rows, func(w io.Writer) { writeDelayedRows(w, rows) })
-			if err == nil {
-				a.note("%d of %s of %s", len(rows), counted(pages.Pending, "delayed message"), topic)
+			if err = a.print(rows, func(w io.Writer) { writeDelayedRows(w, rows) }); err == nil {
+				a.note("%d of %s of %s", len(rows), counted(max(pending, uint64(len(rows))), "delayed message"), topic)
 			}
 			return err
 		}),
@@ -293,12 +296,6 @@ func checkNotEmpty(c *cobra.Command, names ...string) error {
 	return nil
 }
 
-func (m delayedMatch) pages(c *client.Client, topic string, from time.Time) *client.DelayedPages {
-	pages := c.DelayedPages(topic, from)
-	pages.Tag, pages.OrderKey = m.tag, m.orderKey
-	return pages
-}
-
 // flags returns the flags that select the same messages, quoted for a shell.
 func (m delayedMatch) flags() (text string) {
 	if m.tag != "" {
@@ -319,29 +316,19 @@ func shellWord(s string) string {
 	return "'" + strings.ReplaceAll(escaped(s), "'", `'\''`) + "'"
 }
 
-// eachDelayedPage calls visit for each page of the matching messages of a topic. --timeout applies to each page.
-func (a *app) eachDelayedPage(
-	ctx context.Context, c *client.Client, topic string, m delayedMatch, visit func(context.Context, []client.DelayedInfo) error,
-) error {
-	pages := m.pages(c, topic, time.Time{})
-	for {
-		within, cancel := context.WithTimeout(ctx, a.timeout)
-		list, err := pages.Next(within, protocol.MaxListDelayed)
-		if len(list) > 0 {
-			err = visit(within, list)
-		}
-		if cancel(); err != nil || len(list) == 0 {
-			return err
-		}
-	}
+// listDelayed lists the matching messages of a topic. --timeout applies to each page.
+func (a *app) listDelayed(ctx context.Context, c *client.Client, topic string, m delayedMatch) iter.Seq2[*admin.DelayedInfo, error] {
+	return admin.ListDelayed(ctx, c, topic, admin.DelayedQuery{Tag: m.tag, OrderKey: m.orderKey, AnswerWithin: a.timeout})
 }
 
 func (a *app) countDelayed(ctx context.Context, c *client.Client, topic string, m delayedMatch) (n uint64, err error) {
-	err = a.eachDelayedPage(ctx, c, topic, m, func(_ context.Context, list []client.DelayedInfo) error {
-		n += uint64(len(list))
-		return nil
-	})
-	return n, err
+	for _, err := range a.listDelayed(ctx, c, topic, m) {
+		if err != nil {
+			return n, err
+		}
+		n++
+	}
+	return n, nil
 }
 
 // noteDelayed says which matching messages of a group's topics are still delayed, and how to recall them.
@@ -374,14 +361,11 @@ var delayedMessages = &jobState{noun: "delayed message"}
 func (a *app) recallMatching(ctx context.Context, c *client.Client, m delayedMatch, f *handleFlags) (err error) {
 	var result handledLine
 	var ids []client.DelayedID
-	err = a.eachDelayedPage(ctx, c, f.topic, m, func(_ context.Context, list []client.DelayedInfo) error {
-		for i := range list {
-			ids = append(ids, list[i].ID)
+	for x, err := range a.listDelayed(ctx, c, f.topic, m) {
+		if err != nil {
+			return err
 		}
-		return nil
-	})
-	if err != nil {
-		return err
+		ids = append(ids, x.ID)
 	}
 	result.Matched = uint64(len(ids))
 	matching := delayedMessages.matching(result.Matched, f.topic)

@@ -174,7 +174,7 @@ func TestCrashTableCountsUnansweredSendsAsSent(t *testing.T) {
 func TestDemoExplainsTheErrorsOfAFrozenWorker(t *testing.T) {
 	t.Parallel()
 	refusedReclaim := func(status protocol.Status, reason protocol.Reason) error {
-		return fmt.Errorf("%w: %w", client.ErrSessionLost, &client.StatusError{Op: protocol.OpRegister, Status: status, Reason: reason})
+		return fmt.Errorf("%w: %w", client.ErrSessionLost, &client.StatusError{Op: client.Op(protocol.OpRegister), Status: client.Status(status), Reason: client.Reason(reason)})
 	}
 	for want, err := range map[string]error{
 		"another worker had finished the job": refusedReclaim(protocol.AlreadySettled, protocol.ReasonSettled),

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/text/plaintext"
 )
@@ -304,7 +305,7 @@ func (a *app) handleDead(ctx context.Context, c *client.Client, action jobAction
 func (a *app) checkBound(ctx context.Context, c *client.Client, group string, of *jobState) error {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	topics, err := c.Subscriptions(ctx, group)
+	topics, err := admin.Subscriptions(ctx, c, group)
 	if err != nil || len(topics) > 0 {
 		return err
 	}

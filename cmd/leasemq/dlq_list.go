@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
 	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/text/plaintext"
@@ -283,7 +284,7 @@ func (a *app) dlqShow() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			x, history, err := c.ShowDead(ctx, group, id)
+			x, history, err := admin.ShowDead(ctx, c, group, id)
 			if err != nil {
 				return err
 			}

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
 	"github.com/leasemq/leasemq/internal/admin/summary"
 )
@@ -66,7 +67,7 @@ func (a *app) retryFromStep(ctx context.Context, c *client.Client, f *handleFlag
 	if !f.options.DryRun {
 		within, cancel := context.WithTimeout(ctx, a.timeout)
 		defer cancel()
-		if err := c.RetryFromStep(within, job, f.fromStep); err != nil {
+		if err := admin.RetryFromStep(within, c, job, f.fromStep); err != nil {
 			return err
 		}
 		line.Done, result = 1, fmt.Sprintf("retried %s from the step %q", id, f.fromStep)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 // failAll has group billing fail every message that is ready, once, with what reason says.
@@ -201,13 +202,13 @@ func TestInterruptedRetry(t *testing.T) {
 		go func() {
 			defer interrupt()
 			for ; ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
-				if n, err := watched.CountDead(ctx, "billing", ""); err == nil && n < 1900 {
+				if n, err := admin.CountDead(ctx, watched, "billing", ""); err == nil && n < 1900 {
 					return
 				}
 			}
 		}()
 		code := run(ctx, t, append(command, "--rate", "200"), nil, &stdout, &stderr)
-		left, err := watched.CountDead(within(t), "billing", "")
+		left, err := admin.CountDead(within(t), watched, "billing", "")
 		if err != nil {
 			t.Fatal(err)
 		}

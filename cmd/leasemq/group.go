@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/admin/top"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
@@ -51,7 +52,7 @@ func (a *app) groupCommand() *cobra.Command {
 }
 
 // groupChange builds the commands "group create" and "group update", which take the same flags.
-func (a *app) groupChange(verb, done, short string, call func(context.Context, *client.Client, string, client.GroupRules) error) *cobra.Command {
+func (a *app) groupChange(verb, done, short string, call func(context.Context, *client.Client, string, protocol.GroupRules) error) *cobra.Command {
 	c := &cobra.Command{Use: verb + " NAME", Short: short, Args: oneName("group")}
 	var existing ifNotExists
 	if verb == "create" {
@@ -65,7 +66,7 @@ func (a *app) groupChange(verb, done, short string, call func(context.Context, *
 		if err := bindings.check(c.Flags(), args[0]); err != nil {
 			return err
 		}
-		keepsRules := verb == "update" && rules == (client.GroupRules{})
+		keepsRules := verb == "update" && rules == (protocol.GroupRules{})
 		if keepsRules && len(bindings.topics) == 0 {
 			return usageError{errors.New("nothing to change: name a rule, as in --invisible 1m, or a --topic")}
 		}
@@ -74,7 +75,7 @@ func (a *app) groupChange(verb, done, short string, call func(context.Context, *
 				return err
 			}
 			if !keepsRules {
-				var before *client.GroupInfo
+				var before *protocol.ShowGroupAnswer
 				if verb == "update" && rules != f.rules() {
 					before, _ = showEnforced(ctx, conn, args[0]) // the update reports what is wrong
 				}
@@ -114,7 +115,7 @@ survives a restart of the broker.`,
 			return nil
 		},
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
-			if err := c.PauseGroup(ctx, args[0], length); err != nil {
+			if err := admin.PauseGroup(ctx, c, args[0], length); err != nil {
 				return err
 			}
 			return a.done("paused", "group", args[0])
@@ -128,7 +129,7 @@ func (a *app) groupResume() *cobra.Command {
 	return &cobra.Command{
 		Use: "resume NAME", Short: "Resume deliveries to a paused group", Args: oneName("group"),
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
-			if err := c.ResumeGroup(ctx, args[0]); err != nil {
+			if err := admin.ResumeGroup(ctx, c, args[0]); err != nil {
 				return err
 			}
 			return a.done("resumed", "group", args[0])
@@ -145,7 +146,7 @@ func (a *app) groupList() *cobra.Command {
 			"\n\nFAILED/S is the number of failed attempts per second during the last minute, if there were any.",
 		Args: noArguments,
 		RunE: a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
-			groups, err := c.ListGroups(ctx)
+			groups, err := admin.ListGroups(ctx, c)
 			if err != nil {
 				return err
 			}
@@ -209,7 +210,7 @@ func (g groupMode) queues() string {
 
 // groupModes returns the mode of each group by name. It takes the modes from backlog, and asks the broker about the
 // groups that read no topic.
-func (a *app) groupModes(ctx context.Context, c *client.Client, groups []client.GroupSummary, backlog []client.Backlog) (map[string]groupMode, error) {
+func (a *app) groupModes(ctx context.Context, c *client.Client, groups []admin.GroupSummary, backlog []client.Backlog) (map[string]groupMode, error) {
 	modes := map[string]groupMode{}
 	for i := range backlog {
 		modes[backlog[i].Group] = groupMode{pauseOf(backlog[i].Paused, backlog[i].PauseLeft), backlog[i].Assigned}
@@ -246,7 +247,7 @@ one, unless the deleted group had finished them all.
 		Args: oneName("group"),
 	}
 	c.RunE = a.withConfirmation(c, "group", lostOfGroup, func(ctx context.Context, c *client.Client, name string) error {
-		if err := c.DeleteGroup(ctx, name); err != nil {
+		if err := admin.DeleteGroup(ctx, c, name); err != nil {
 			return err
 		}
 		return a.done("deleted", "group", name)

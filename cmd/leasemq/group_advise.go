@@ -9,7 +9,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/advice"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 )
 
 // maxAllowance is the largest value of --network and --margin, which the advice adds to the duration of a job.
@@ -33,7 +35,7 @@ Advice on the lease length needs 1,000 acked messages, or 100 if the jobs take m
 			return nil
 		},
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
-			info, err := c.ShowGroup(ctx, args[0])
+			info, err := plumbing.ShowGroup(ctx, c, args[0])
 			if err != nil {
 				return err
 			}
@@ -43,7 +45,7 @@ Advice on the lease length needs 1,000 acked messages, or 100 if the jobs take m
 						"%s shows its progress",
 					args[0], args[0])
 			}
-			m, err := c.MeasureGroup(ctx, args[0])
+			m, err := admin.MeasureGroup(ctx, c, args[0])
 			if err != nil {
 				return err
 			}

@@ -10,11 +10,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
@@ -195,7 +195,7 @@ func (a *app) countExcluded(ctx context.Context, c *client.Client, group, topic 
 			x.Open[m.Tag()]++
 		}
 	}
-	_, delayed, err := c.ListDelayed(ctx, topic, time.Time{}, 1)
+	delayed, err := admin.CountDelayed(ctx, c, topic)
 	for _, tag := range slices.Compact(slices.Sorted(slices.Values(tags))) {
 		if delayed > 0 {
 			matching, failure := a.countDelayed(ctx, c, topic, delayedMatch{tag: tag})
@@ -302,7 +302,7 @@ func (f *shownFilter) try(ctx context.Context, c *client.Client, tags []string) 
 
 func (f *shownFilter) searchActions(ctx context.Context, c *client.Client) error {
 	var tags []string
-	for x, err := range c.Actions(ctx, client.ActionFilter{Group: f.Group, Topic: f.Topic, Max: tagActions}) {
+	for x, err := range admin.Actions(ctx, c, admin.ActionFilter{Group: f.Group, Topic: f.Topic, Max: tagActions}) {
 		if err != nil {
 			return err
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/summary"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/text/plaintext"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -100,7 +101,7 @@ room. In a fair group, it includes all its ready messages. In JSON, -1 means no 
 				lines = append(lines, keyLine{k.Key, k.Running, k.Waiting, k.Limit.Running, k.Limit.PerSecond, k.Own})
 			}
 			none := "no message of %s is blocked by its order key"
-			if g, err := c.ShowGroup(ctx, args[0]); err == nil && g.Rules.Fair {
+			if g, err := plumbing.ShowGroup(ctx, c, args[0]); err == nil && g.Rules.Fair {
 				none = "no key of %s has a backlog; the broker learns the keys when a consumer pops"
 			}
 			if len(lines) == 0 && !a.json() {
@@ -127,8 +128,8 @@ room. In a fair group, it includes all its ready messages. In JSON, -1 means no 
 // noteHeldKeys prints a hint if the group's dead letters block their order keys, which the listed limits do not
 // explain.
 func (a *app) noteHeldKeys(ctx context.Context, c *client.Client, group string) {
-	g, err := c.ShowGroup(ctx, group)
-	if err != nil || !g.Rules.Ordered || g.Rules.OnDead != client.OnDeadHold {
+	g, err := plumbing.ShowGroup(ctx, c, group)
+	if err != nil || !g.Rules.Ordered || g.Rules.OnDead != protocol.OnDeadHold {
 		return
 	}
 	rows, err := c.Backlog(ctx, client.BacklogFilter{Group: group})
@@ -157,7 +158,7 @@ type keyChange struct{ running, rate *int }
 // changeKeyLimit sets the named limits of a key. The broker replaces both limits at once, so the other one is read
 // first: it is the key's own, or else that of the group.
 func (a *app) changeKeyLimit(ctx context.Context, c *client.Client, group, key string, change keyChange) error {
-	g, err := c.ShowGroup(ctx, group)
+	g, err := plumbing.ShowGroup(ctx, c, group)
 	if err != nil {
 		return err
 	}

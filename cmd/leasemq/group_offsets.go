@@ -10,6 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 )
 
 // topicOffsets is the JSON form of an assigned group's progress in a topic.
@@ -72,7 +74,7 @@ func (a *app) groupOffsets() *cobra.Command {
 
 // offsetsOf fetches an assigned group's offsets in a topic, or in all its topics if topic is empty.
 func offsetsOf(ctx context.Context, c *client.Client, group, topic string) ([]topicOffsets, error) {
-	info, err := c.ShowGroup(ctx, group)
+	info, err := plumbing.ShowGroup(ctx, c, group)
 	if err != nil {
 		return nil, err
 	}
@@ -91,7 +93,7 @@ func offsetsOf(ctx context.Context, c *client.Client, group, topic string) ([]to
 		if backlog[i].Group == "" {
 			continue
 		}
-		g, err := c.GroupOffsets(ctx, group, backlog[i].Topic)
+		g, err := admin.GroupOffsets(ctx, c, group, backlog[i].Topic)
 		if err != nil {
 			return nil, err
 		}
@@ -100,7 +102,7 @@ func offsetsOf(ctx context.Context, c *client.Client, group, topic string) ([]to
 	return list, nil
 }
 
-func topicOffsetsOf(topic string, g *client.GroupOffsets) topicOffsets {
+func topicOffsetsOf(topic string, g *admin.Offsets) topicOffsets {
 	t := topicOffsets{Topic: topic, Queues: make([]queueOffset, 0, len(g.Queues)), Members: make([]queueMember, 0, len(g.Members))}
 	consumers := map[uint64]string{}
 	for _, m := range g.Members {

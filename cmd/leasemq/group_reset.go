@@ -13,6 +13,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/summary"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/text/timetext"
 )
 
@@ -184,7 +185,7 @@ func (a *app) resetGroup(ctx context.Context, c *client.Client, group string, f 
 		list, err := c.ResetGroup(ctx, group, f.to.at, o)
 		// A group that is hidden from the user seems to have no topics. Report the missing right instead.
 		if o.Topic == "" && errors.Is(err, client.ErrTopicNotFound) {
-			if _, hidden := c.ShowGroup(ctx, group); errors.Is(hidden, client.ErrNotAllowed) {
+			if _, hidden := plumbing.ShowGroup(ctx, c, group); errors.Is(hidden, client.ErrNotAllowed) {
 				err = hidden
 			}
 		}

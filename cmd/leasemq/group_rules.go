@@ -18,6 +18,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/config/configfile"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/text/timetext"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -43,7 +44,7 @@ func spelled(ms uint64) string {
 type ruleFlag struct {
 	rule  *protocol.Rule
 	typed string
-	value uint64 // as in client.GroupRules
+	value uint64 // as in protocol.GroupRules
 	// period is the flag --rate-per, if this is --max-rate. A value such as 100/m sets both.
 	period  *ruleFlag
 	implied bool // --max-rate has set this flag
@@ -100,7 +101,7 @@ func (f *ruleFlag) Set(s string) (err error) {
 	default:
 		f.typed, f.value, err = f.numberOrRate(s)
 	}
-	if err == nil && !f.rule.Set(new(client.GroupRules), f.value) {
+	if err == nil && !f.rule.Set(new(protocol.GroupRules), f.value) {
 		err = &strconv.NumError{Func: "ParseUint", Num: s, Err: strconv.ErrRange}
 	}
 	f.value = cmp.Or(f.value, f.rule.Zero) // in an update, 0 would mean "keep the current value"
@@ -222,7 +223,7 @@ func (all ruleFlags) named(flag string) *ruleFlag {
 }
 
 // rules returns the rules that were given as flags. The others are zero.
-func (all ruleFlags) rules() (r client.GroupRules) {
+func (all ruleFlags) rules() (r protocol.GroupRules) {
 	for _, f := range all {
 		if f.typed != "" {
 			f.rule.Set(&r, f.value)
@@ -237,7 +238,7 @@ func (all ruleFlags) rules() (r client.GroupRules) {
 }
 
 // rulesShown are the rules of a group as they are printed.
-type rulesShown client.GroupRules
+type rulesShown protocol.GroupRules
 
 // MarshalJSON writes the rules in the order of the table. Times are milliseconds.
 func (s *rulesShown) MarshalJSON() ([]byte, error) {
@@ -248,7 +249,7 @@ func (s *rulesShown) MarshalJSON() ([]byte, error) {
 			continue
 		}
 		key := strings.ReplaceAll(x.Flag, "-", "_")
-		v := x.Get((*client.GroupRules)(s))
+		v := x.Get((*protocol.GroupRules)(s))
 		var value any = int64(min(v, math.MaxInt64))
 		switch {
 		case x.Unit == protocol.Word, x.Unit == protocol.Moment:
@@ -271,7 +272,7 @@ func (s *rulesShown) MarshalJSON() ([]byte, error) {
 }
 
 func (s *rulesShown) text(w io.Writer) {
-	r := (*client.GroupRules)(s)
+	r := (*protocol.GroupRules)(s)
 	for i := range protocol.Rules {
 		x := &protocol.Rules[i]
 		label, text := strings.ReplaceAll(x.Flag, "-", " "), x.Text(x.Get(r))
@@ -378,7 +379,7 @@ func (f *profileFlag) Set(name string) (err error) {
 }
 
 // complete returns r with its unset rules filled in from the profile.
-func (f *profileFlag) complete(r client.GroupRules) client.GroupRules {
+func (f *profileFlag) complete(r protocol.GroupRules) protocol.GroupRules {
 	if f.profile == nil {
 		return r
 	}
@@ -394,8 +395,8 @@ var leaseRules = []string{
 // warnOfRules warns about rules that the broker accepted but that will not have the expected effect. It fetches the
 // group, because only the broker knows the rules that the command did not name. heartbeats is the value of
 // --heartbeats, or nil.
-func (a *app) warnOfRules(ctx context.Context, c *client.Client, group string, asked *client.GroupRules, flags ruleFlags, heartbeats *protocol.Profile) {
-	g, err := c.ShowGroup(ctx, group)
+func (a *app) warnOfRules(ctx context.Context, c *client.Client, group string, asked *protocol.GroupRules, flags ruleFlags, heartbeats *protocol.Profile) {
+	g, err := plumbing.ShowGroup(ctx, c, group)
 	if err != nil { // the change has succeeded anyway
 		return
 	}
@@ -424,7 +425,7 @@ func (a *app) warnOfRules(ctx context.Context, c *client.Client, group string, a
 		case name == "max-rate" && g.Rules.MaxRate != 0 && asked.RatePerMs == 0 && g.Rules.RatePerMs != 1000:
 			a.note("leasemq: the rate is now %d per %s, because the group keeps its --rate-per", g.Rules.MaxRate,
 				spelled(uint64(g.Rules.RatePerMs)))
-		case name == "on-dead" && g.Rules.OnDead == client.OnDeadHold && !g.Rules.Ordered:
+		case name == "on-dead" && g.Rules.OnDead == protocol.OnDeadHold && !g.Rules.Ordered:
 			a.note("leasemq: --on-dead hold has no effect without --ordered")
 		}
 	}
@@ -433,7 +434,7 @@ func (a *app) warnOfRules(ctx context.Context, c *client.Client, group string, a
 // A command that changes more than its flags name says so on standard error.
 
 // noteUnnamedRules lists the rules of a group that a profile has changed. before is the group before the update.
-func (a *app) noteUnnamedRules(ctx context.Context, c *client.Client, before *client.GroupInfo, flags ruleFlags) {
+func (a *app) noteUnnamedRules(ctx context.Context, c *client.Client, before *protocol.ShowGroupAnswer, flags ruleFlags) {
 	after, err := showEnforced(ctx, c, before.Name)
 	if err != nil { // the update has succeeded anyway
 		return

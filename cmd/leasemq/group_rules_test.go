@@ -6,7 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -62,15 +61,15 @@ func TestEveryRuleIsAFlag(t *testing.T) {
 // What group show prints of the rules is read by programs: names and order stay, and new rules come behind.
 func TestRulesInJSON(t *testing.T) {
 	t.Parallel()
-	for want, rules := range map[string]client.GroupRules{
+	for want, rules := range map[string]protocol.GroupRules{
 		`{"invisible_ms":30000,"max_invisible_ms":21600000,"max_renewals":3,"max_total_ms":0,"heartbeat_ms":3000,"session_timeout_ms":10000,` +
 			`"back_off":"exponential","back_off_min_ms":1000,"back_off_max_ms":300000,"max_failures":16,"max_expiries":5,"max_session_losses":3,` +
-			`"max_in_flight":10000,"hold_ms":-1`: client.GroupRules{}.WithDefaults(),
+			`"max_in_flight":10000,"hold_ms":-1`: protocol.GroupRules{}.WithDefaults(),
 		`{"invisible_ms":1,"max_invisible_ms":2,"max_renewals":-1,"max_total_ms":3,"heartbeat_ms":4,"session_timeout_ms":5,` +
 			`"back_off":"levels","back_off_min_ms":6,"back_off_max_ms":7,"max_failures":8,"max_expiries":9,"max_session_losses":10,` +
 			`"max_in_flight":11,"hold_ms":-1`: {
 			InvisibleMs: 1, MaxInvisibleMs: 2, MaxRenewals: protocol.UnlimitedRenewals, MaxTotalMs: 3, HeartbeatMs: 4, SessionTimeoutMs: 5,
-			BackOff: client.BackOffLevels, BackOffMinMs: 6, BackOffMaxMs: 7, MaxFailures: 8, MaxExpiries: 9, MaxSessionLosses: 10,
+			BackOff: protocol.BackOffLevels, BackOffMinMs: 6, BackOffMaxMs: 7, MaxFailures: 8, MaxExpiries: 9, MaxSessionLosses: 10,
 			MaxInFlight: 11, HoldMs: protocol.HoldForever,
 		},
 	} {

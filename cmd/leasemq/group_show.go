@@ -9,9 +9,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 type sessionRow struct {
@@ -40,7 +42,7 @@ type cursorRow struct {
 
 // cursorOf converts a cursor to a row. The number of dead letters is derived: it is the messages before Next that are
 // in no other state.
-func cursorOf(c *client.CursorInfo) cursorRow {
+func cursorOf(c *protocol.CursorInfo) cursorRow {
 	other := uint64(c.Leased) + uint64(c.Waiting) + c.Settled + c.Skipped + c.Dropped
 	return cursorRow{c.Topic, c.Queue, c.Next, c.End, uint64(c.Leased), uint64(c.Waiting), c.Settled, c.Skipped, c.Dropped, c.Next - min(other, c.Next), false}
 }
@@ -108,7 +110,7 @@ func (a *app) groupShow() *cobra.Command {
 			if g.Demand, err = plumbing.GroupDemand(ctx, c, info.Name); err != nil {
 				return err
 			}
-			if g.Dead, err = c.CountDead(ctx, args[0], ""); err != nil {
+			if g.Dead, err = admin.CountDead(ctx, c, args[0], ""); err != nil {
 				return err
 			}
 			for i := range backlog {
@@ -126,8 +128,8 @@ func (a *app) groupShow() *cobra.Command {
 
 // showEnforced is ShowGroup with the rules that the group enforces. ShowGroup itself reports default limits on attempts
 // even for a group that has none.
-func showEnforced(ctx context.Context, c *client.Client, group string) (*client.GroupInfo, error) {
-	info, err := c.ShowGroup(ctx, group)
+func showEnforced(ctx context.Context, c *client.Client, group string) (*protocol.ShowGroupAnswer, error) {
+	info, err := plumbing.ShowGroup(ctx, c, group)
 	if err != nil {
 		return nil, err
 	}
@@ -155,7 +157,7 @@ func stalledOf(ctx context.Context, c *client.Client, group string) (map[uint64]
 	return stalled, nil
 }
 
-func shown(info *client.GroupInfo, stalled map[uint64]time.Duration) *groupShown {
+func shown(info *protocol.ShowGroupAnswer, stalled map[uint64]time.Duration) *groupShown {
 	g := &groupShown{
 		Name: info.Name, ID: info.ID, Version: info.Version, IdleMs: info.IdleMs, Rules: (*rulesShown)(&info.Rules),
 		Sessions: make([]sessionRow, 0, len(info.Sessions)), Cursors: make([]cursorRow, 0, len(info.Cursors)),

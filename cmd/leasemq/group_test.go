@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/advice"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
@@ -52,7 +53,7 @@ func TestGroupIsBoundBeforeItsFirstPop(t *testing.T) {
 		if got := popJobs(t, b, "all"); got != "" {
 			t.Errorf("binding again delivered %q again", got)
 		}
-		if got, err := c.Subscriptions(within(t), "all"); err != nil || !slices.Equal(got, []string{"jobs"}) {
+		if got, err := admin.Subscriptions(within(t), c, "all"); err != nil || !slices.Equal(got, []string{"jobs"}) {
 			t.Errorf("Subscriptions = %v, %v", got, err)
 		}
 		if got := commandLine(t, b, "group update all --from latest").stderr; !strings.Contains(got, "--from has no effect") {
@@ -79,7 +80,7 @@ func TestResetBindsAGroup(t *testing.T) {
 			commandLine(t, b, "group create "+group)
 			reset := "group reset " + group + " --topic jobs --to " + x.to
 			commandLine(t, b, reset+" --dry-run")
-			if topics, err := c.Subscriptions(within(t), group); err != nil || len(topics) > 0 {
+			if topics, err := admin.Subscriptions(within(t), c, group); err != nil || len(topics) > 0 {
 				t.Errorf("%s: a dry run bound the group to %v (error %v)", group, topics, err)
 			}
 			if got := commandLine(t, b, reset).stdout; !strings.Contains(got, "binds the group to topic jobs") {

@@ -23,6 +23,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/config/settings"
 	_ "github.com/leasemq/leasemq/internal/testing/fastlogin"
 	"github.com/leasemq/leasemq/internal/testing/testbubble"
@@ -320,8 +321,8 @@ func awaitText(t *testing.T, want string, get func() string) {
 // statOf returns one of the broker's metrics.
 func statOf(t *testing.T, c *client.Client, name string) uint64 {
 	t.Helper()
-	stats, err := c.Stats(within(t))
-	i := slices.IndexFunc(stats, func(s client.Stat) bool { return s.Name == name })
+	stats, err := admin.Stats(within(t), c)
+	i := slices.IndexFunc(stats, func(s admin.Stat) bool { return s.Name == name })
 	if i < 0 {
 		t.Fatalf("the broker does not report %s: %v", name, err)
 	}

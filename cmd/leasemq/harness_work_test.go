@@ -16,6 +16,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
@@ -227,7 +228,7 @@ func (w *workTest) attempts(sent client.SendResult) []client.Attempt {
 // wantDead checks the last attempt of a dead job.
 func (w *workTest) wantDead(sent client.SendResult, end client.AttemptEnd, says string) {
 	w.Helper()
-	_, history, err := w.client.ShowDead(within(w.T), "g", sent.ID)
+	_, history, err := admin.ShowDead(within(w.T), w.client, "g", sent.ID)
 	if err != nil {
 		w.Fatalf("the job that should say %q is not dead: %v", says, err)
 	}

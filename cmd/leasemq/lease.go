@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/text/plaintext"
@@ -60,7 +61,7 @@ type leaseLine struct {
 // shownProgress formats a progress report and its age for a table.
 func shownProgress(note string, age time.Duration) string { return plaintext.Progress(note, age) }
 
-func leaseLineOf(x *client.Lease) leaseLine {
+func leaseLineOf(x *admin.Lease) leaseLine {
 	line := leaseLine{
 		ID: x.ID.String(), Topic: x.Topic, Queue: x.Queue, Offset: x.Offset, Token: fmt.Sprint(x.Token),
 		Consumer: x.ConsumerID, Client: x.ClientInfo, Session: fmt.Sprint(x.SessionID), SinceS: timetext.Seconds(x.Held), LeftS: timetext.Seconds(x.Left),
@@ -78,8 +79,8 @@ func leaseLineOf(x *client.Lease) leaseLine {
 
 func (a *app) leaseList() *cobra.Command {
 	var scope groupScope
-	var q client.LeaseQuery
-	order := oneOf("place", string(client.LeasesByRemaining), string(client.LeasesByHeld), string(client.LeasesByAttempt))
+	var q admin.LeaseQuery
+	order := oneOf("place", string(admin.LeasesByRemaining), string(admin.LeasesByHeld), string(admin.LeasesByAttempt))
 	c := &cobra.Command{
 		Use:     "list [--group G]",
 		Aliases: []string{"ls"},
@@ -110,7 +111,7 @@ func (a *app) leaseList() *cobra.Command {
 		},
 		RunE: a.connects(func(ctx context.Context, c *client.Client, _ []string) error {
 			if q.AnswerWithin = a.timeout; order.value != "place" {
-				q.Sort = client.LeaseOrder(order.value)
+				q.Sort = admin.LeaseOrder(order.value)
 			}
 			return a.listLeases(ctx, c, scope, q)
 		}),
@@ -122,23 +123,23 @@ func (a *app) leaseList() *cobra.Command {
 	durationVar(flags, &q.HeldFor, "older-than", 0, "show only leases that are older than this")
 	flags.Var(&order, "sort", "sort order")
 	flags.IntVar(&q.Max, "max", 0, fmt.Sprintf("maximum number of leases to show (default: all, or %d with --sort)",
-		client.DefaultSortedLeases))
+		admin.DefaultSortedLeases))
 	return c
 }
 
 // leaseOrders compare leases of different groups, as the broker compares those of one.
-var leaseOrders = map[client.LeaseOrder]func(x, y *client.Lease) int{
-	client.LeasesByRemaining: func(x, y *client.Lease) int { return cmp.Compare(x.Left, y.Left) },
-	client.LeasesByHeld:      func(x, y *client.Lease) int { return cmp.Compare(y.Held, x.Held) },
-	client.LeasesByAttempt:   func(x, y *client.Lease) int { return cmp.Compare(y.Attempt, x.Attempt) },
+var leaseOrders = map[admin.LeaseOrder]func(x, y *admin.Lease) int{
+	admin.LeasesByRemaining: func(x, y *admin.Lease) int { return cmp.Compare(x.Left, y.Left) },
+	admin.LeasesByHeld:      func(x, y *admin.Lease) int { return cmp.Compare(y.Held, x.Held) },
+	admin.LeasesByAttempt:   func(x, y *admin.Lease) int { return cmp.Compare(y.Attempt, x.Attempt) },
 }
 
-type groupLeases = iter.Seq2[inGroup[client.Lease], error]
+type groupLeases = iter.Seq2[inGroup[admin.Lease], error]
 
 // sortedLeases merges the sorted lists of several groups.
-func sortedLeases(leases groupLeases, q client.LeaseQuery) groupLeases {
-	return func(yield func(inGroup[client.Lease], error) bool) {
-		var list []inGroup[client.Lease]
+func sortedLeases(leases groupLeases, q admin.LeaseQuery) groupLeases {
+	return func(yield func(inGroup[admin.Lease], error) bool) {
+		var list []inGroup[admin.Lease]
 		for x, err := range leases {
 			if err != nil {
 				yield(x, err)
@@ -146,8 +147,8 @@ func sortedLeases(leases groupLeases, q client.LeaseQuery) groupLeases {
 			}
 			list = append(list, x)
 		}
-		slices.SortStableFunc(list, func(x, y inGroup[client.Lease]) int { return leaseOrders[q.Sort](&x.row, &y.row) })
-		for _, x := range list[:min(len(list), cmp.Or(q.Max, client.DefaultSortedLeases))] {
+		slices.SortStableFunc(list, func(x, y inGroup[admin.Lease]) int { return leaseOrders[q.Sort](&x.row, &y.row) })
+		for _, x := range list[:min(len(list), cmp.Or(q.Max, admin.DefaultSortedLeases))] {
 			if !yield(x, nil) {
 				return
 			}
@@ -155,21 +156,21 @@ func sortedLeases(leases groupLeases, q client.LeaseQuery) groupLeases {
 	}
 }
 
-func (a *app) listLeases(ctx context.Context, c *client.Client, scope groupScope, q client.LeaseQuery) error {
+func (a *app) listLeases(ctx context.Context, c *client.Client, scope groupScope, q admin.LeaseQuery) error {
 	groups, err := a.groupsIn(ctx, c, scope)
 	if err != nil {
 		return err
 	}
-	leases := rowsOfGroups(scope, groups, func(g string) iter.Seq2[*client.Lease, error] { return c.Leases(ctx, g, q) })
+	leases := rowsOfGroups(scope, groups, func(g string) iter.Seq2[*admin.Lease, error] { return admin.Leases(ctx, c, g, q) })
 	if scope.all() && leaseOrders[q.Sort] != nil {
 		leases = sortedLeases(leases, q)
 	}
-	toJSON := func(lease inGroup[client.Lease]) any {
+	toJSON := func(lease inGroup[admin.Lease]) any {
 		line := leaseLineOf(&lease.row)
 		line.Group = lease.group
 		return line
 	}
-	toRow := func(lease inGroup[client.Lease]) string { return scope.column(lease.group) + leaseRow(&lease.row) }
+	toRow := func(lease inGroup[admin.Lease]) string { return scope.column(lease.group) + leaseRow(&lease.row) }
 	const header = "ID\tTOPIC\tQUEUE\tOFFSET\tTAG\tKEY\tCONSUMER\tCLIENT\tSINCE\tLEFT\tRENEWALS\tATTEMPT\tPROGRESS\tLAST ERROR"
 	n, err := printWhileListing(a, leases, q.Max, scope.column("GROUP")+header, toJSON, toRow)
 	if err != nil {
@@ -187,7 +188,7 @@ func (a *app) listLeases(ctx context.Context, c *client.Client, scope groupScope
 	return nil
 }
 
-func leaseRow(x *client.Lease) string {
+func leaseRow(x *admin.Lease) string {
 	last := "-"
 	if x.LastEnd != client.AttemptUnknown {
 		last = errorOf(x.LastError, x.LastEnd)
@@ -226,8 +227,8 @@ its late ack is refused, but it may get a message again. The attempt is counted,
 The exit code is 1 if any of the messages was not leased.`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
-			return a.changeLeases(args, "released", func(id client.MessageID) (*client.ChangedLease, error) {
-				return c.ReleaseLease(ctx, f.group, id, f.token)
+			return a.changeLeases(args, "released", func(id client.MessageID) (*admin.ChangedLease, error) {
+				return admin.ReleaseLease(ctx, c, f.group, id, f.token)
 			})
 		}),
 	}
@@ -246,8 +247,8 @@ func (a *app) leaseExtend() *cobra.Command {
 group's --max-invisible and --max-total limit the extension, unless you pass --beyond-rules.`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
-			return a.changeLeases(args, "extended", func(id client.MessageID) (*client.ChangedLease, error) {
-				x, err := c.ExtendLease(ctx, f.group, id, f.token, by, beyond)
+			return a.changeLeases(args, "extended", func(id client.MessageID) (*admin.ChangedLease, error) {
+				x, err := admin.ExtendLease(ctx, c, f.group, id, f.token, by, beyond)
 				if errors.Is(err, client.ErrRenewLimit) {
 					err = fmt.Errorf("%w; --beyond-rules extends it anyway", err)
 				}
@@ -275,7 +276,7 @@ type changedLine struct {
 
 // changeLeases calls change for each message ID in args and prints the results. It continues after a message that is
 // missing, not leased or at its renewal limit, and stops at any other error.
-func (a *app) changeLeases(args []string, done string, change func(client.MessageID) (*client.ChangedLease, error)) error {
+func (a *app) changeLeases(args []string, done string, change func(client.MessageID) (*admin.ChangedLease, error)) error {
 	ids := make([]client.MessageID, len(args))
 	for i, arg := range args {
 		var err error

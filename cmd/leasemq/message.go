@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
 	"github.com/leasemq/leasemq/internal/admin/summary"
 )
@@ -214,7 +215,7 @@ job is not sleeping. It does not end a wait for a signal or for children. The us
 to look at the job and to manage its group.`,
 		Args: func(_ *cobra.Command, args []string) error { return parseJob(args, &job) },
 		RunE: a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
-			switch woken, err := c.Wake(ctx, job); {
+			switch woken, err := admin.Wake(ctx, c, job); {
 			case err != nil:
 				return err
 			case !woken:

@@ -169,25 +169,17 @@ func (a *app) findByRocketMQID(ctx context.Context, c *client.Client,
 // searchEverywhere returns the matches among the topic's delayed messages and in its queues. The latter have no handle.
 // It reads the queues last, so that it does not miss a message that becomes ready meanwhile.
 func (s *keySearch) searchEverywhere(ctx context.Context) (ids []client.DelayedID, err error) {
-	for pages := s.client.DelayedPages(s.topic, time.Time{}); ; {
-		page, err := callWithin(ctx, s.app.timeout, func(ctx context.Context) ([]client.DelayedInfo, error) {
-			return pages.Next(ctx, protocol.MaxListDelayed)
-		})
+	for delayed, err := range s.app.listDelayed(ctx, s.client, s.topic, delayedMatch{}) {
 		if err != nil {
 			return nil, err
 		}
-		if len(page) == 0 {
-			break
-		}
-		for _, delayed := range page {
-			m, err := callWithin(ctx, s.app.timeout, func(ctx context.Context) (*client.StoredMessage, error) {
-				return s.client.PeekDelayed(ctx, s.topic, delayed.ID)
-			})
-			if err == nil && s.match(m) {
-				ids = append(ids, delayed.ID)
-			} else if err != nil && !errors.Is(err, client.ErrNotPending) {
-				return nil, err
-			}
+		m, err := callWithin(ctx, s.app.timeout, func(ctx context.Context) (*client.StoredMessage, error) {
+			return s.client.PeekDelayed(ctx, s.topic, delayed.ID)
+		})
+		if err == nil && s.match(m) {
+			ids = append(ids, delayed.ID)
+		} else if err != nil && !errors.Is(err, client.ErrNotPending) {
+			return nil, err
 		}
 	}
 	topics, err := callWithin(ctx, s.app.timeout, s.client.ListTopics)

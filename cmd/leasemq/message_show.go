@@ -17,7 +17,6 @@ import (
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
 	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/text/plaintext"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 func (a *app) messageShow() *cobra.Command {
@@ -360,11 +359,11 @@ func showSteps(w io.Writer, m *client.MessageStatus, job *client.JobStatus, step
 	if s := steps.Awaited(); s != nil && job.State == client.JobSuspended {
 		fmt.Fprintf(w, "\nThe job waits for %s.\n", summary.WaitsFor(s.Kind, s.SignalName()))
 		switch {
-		case s.Kind == protocol.StepSleep:
+		case s.Kind == client.StepSleep:
 			fmt.Fprintf(w, "To end it now, run: leasemq message wake --group %s %s\n", job.Group, m.ID)
-		case s.Kind == protocol.StepWait && s.Key != "":
+		case s.Kind == client.StepWait && s.Key != "":
 			fmt.Fprintf(w, "To send it, run: leasemq message signal --group %s --key KEY %s NAME JSON\n", job.Group, m.ID)
-		case s.Kind == protocol.StepWait:
+		case s.Kind == client.StepWait:
 			fmt.Fprintf(w, "To send it, run: leasemq message signal --group %s %s NAME JSON\n", job.Group, m.ID)
 		}
 	}
@@ -385,7 +384,7 @@ func showStepTable(w io.Writer, list []summary.Step) {
 }
 
 func showStep(w io.Writer, name string, s *client.Step, value string) {
-	if s.Kind == protocol.StepSignal && s.Key != "" {
+	if s.Kind == client.StepSignal && s.Key != "" {
 		name += " (" + s.Key + ")"
 	}
 	id := "-"

@@ -15,6 +15,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/summary"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -310,7 +311,7 @@ func (p *popping) holdupNote(ctx context.Context, row *client.Backlog) string {
 
 // rateNote describes the group's rate. It returns "" if the group has no rate, or if the broker does not answer.
 func (p *popping) rateNote(ctx context.Context) string {
-	g, err := p.client.ShowGroup(ctx, p.flags.group)
+	g, err := plumbing.ShowGroup(ctx, p.client, p.flags.group)
 	if err != nil || g.Rules.MaxRate == 0 {
 		return ""
 	}

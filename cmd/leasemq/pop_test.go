@@ -15,6 +15,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 	"github.com/leasemq/leasemq/protocol"
@@ -353,7 +354,7 @@ func TestUntilEmptyNamesWaitingSuspects(t *testing.T) {
 			if batch, err := s.Pop(within(t), client.PopOptions{Topic: "t", Max: 2}); err != nil || len(batch.Deliveries) != 2 {
 				t.Fatalf("pop gave %v, %v", batch, err)
 			}
-			if _, err := c.FenceSession(within(t), "g", s.ID()); err != nil {
+			if _, err := admin.FenceSession(within(t), c, "g", s.ID()); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(time.Minute)

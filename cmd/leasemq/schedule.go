@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/manifest"
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
 	"github.com/leasemq/leasemq/internal/text/plaintext"
@@ -330,7 +331,7 @@ func schedulesText(names []string) string {
 }
 
 // changeSchedule makes a change to a schedule, and reports whether the schedule was different before.
-type changeSchedule func(*client.Client, context.Context, string) (changed bool, err error)
+type changeSchedule func(context.Context, *client.Client, string) (changed bool, err error)
 
 func schedulePause(a *app) *cobra.Command {
 	return &cobra.Command{
@@ -340,7 +341,7 @@ func schedulePause(a *app) *cobra.Command {
 'schedule put' and 'apply'. Messages that the schedule has already sent are still delivered.`,
 		Args: oneName("schedule"), ValidArgsFunction: a.completeName(scheduleNames),
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
-			return a.changeSchedule(ctx, c, args[0], (*client.Client).PauseSchedule, "paused", "was already paused")
+			return a.changeSchedule(ctx, c, args[0], admin.PauseSchedule, "paused", "was already paused")
 		}),
 	}
 }
@@ -353,7 +354,7 @@ func scheduleResume(a *app) *cobra.Command {
 use 'leasemq schedule run'.`,
 		Args: oneName("schedule"), ValidArgsFunction: a.completeName(scheduleNames),
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
-			return a.changeSchedule(ctx, c, args[0], (*client.Client).ResumeSchedule, "resumed", "was not paused")
+			return a.changeSchedule(ctx, c, args[0], admin.ResumeSchedule, "resumed", "was not paused")
 		}),
 	}
 }
@@ -367,7 +368,7 @@ The message has the current time as its tick. The schedule's ticks and counts do
 --skip-if-open ignores this job.`,
 		Args: oneName("schedule"), ValidArgsFunction: a.completeName(scheduleNames),
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
-			id, err := c.RunSchedule(ctx, args[0])
+			id, err := admin.RunSchedule(ctx, c, args[0])
 			if err != nil {
 				return err
 			}
@@ -403,7 +404,7 @@ A schedule that is not ahead of the clock stays as it is, and a paused one stays
 			}
 			ctx, cancel := context.WithTimeout(ctx, a.timeout)
 			defer cancel()
-			return a.changeSchedule(ctx, c, args[0], (*client.Client).ResetSchedule, "reset", "is not ahead of the clock")
+			return a.changeSchedule(ctx, c, args[0], admin.ResetSchedule, "reset", "is not ahead of the clock")
 		}),
 	}
 	c.Flags().BoolVar(&all, "all", false, "reset every schedule that is ahead of the clock")
@@ -414,7 +415,7 @@ A schedule that is not ahead of the clock stays as it is, and a paused one stays
 func (a *app) changeSchedule(
 	ctx context.Context, c *client.Client, name string, change changeSchedule, done, unchanged string,
 ) error {
-	changed, err := change(c, ctx, name)
+	changed, err := change(ctx, c, name)
 	if err != nil {
 		return err
 	}
@@ -456,7 +457,7 @@ func (a *app) resetSchedules(ctx context.Context, c *client.Client) error {
 			continue
 		}
 		one, cancel := context.WithTimeout(ctx, a.timeout)
-		changed, err := c.ResetSchedule(one, s.Name)
+		changed, err := admin.ResetSchedule(one, c, s.Name)
 		cancel()
 		switch {
 		case errors.Is(err, client.ErrNotAllowed):

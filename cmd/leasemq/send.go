@@ -12,6 +12,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/messagefile"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 )
 
 type sendFlags struct {
@@ -214,7 +215,7 @@ func (a *app) warnIfOrdered(ctx context.Context, c *client.Client, topic string)
 		groups, _ = groupNames(ctx, c)
 	}
 	for _, name := range groups[:min(len(groups), orderCheckGroups)] {
-		if g, err := c.ShowGroup(ctx, name); err == nil && g.Rules.Ordered && (len(readers) > 0 || len(g.Cursors) == 0) {
+		if g, err := plumbing.ShowGroup(ctx, c, name); err == nil && g.Rules.Ordered && (len(readers) > 0 || len(g.Cursors) == 0) {
 			a.note("leasemq: group %s is ordered by order key, but these messages have only a key, "+
 				"so they can run out of order: use --order-key", name)
 			return

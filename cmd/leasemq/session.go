@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/text/timetext"
 )
 
@@ -113,7 +114,7 @@ its process once you have fixed it. To release a single message, use 'leasemq le
 			if err != nil {
 				return usageError{fmt.Errorf("%q is not a session: a number is needed, as session list shows it", args[0])}
 			}
-			x, err := c.FenceSession(ctx, group, id)
+			x, err := admin.FenceSession(ctx, c, group, id)
 			if err != nil {
 				return err
 			}

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 func (a *app) statsCommand() *cobra.Command {
@@ -24,11 +25,11 @@ func (a *app) statsCommand() *cobra.Command {
 // printsStats is the action that prints the metrics whose names begin with prefix.
 func (a *app) printsStats(prefix string) func(*cobra.Command, []string) error {
 	return a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
-		stats, err := c.Stats(ctx)
+		stats, err := admin.Stats(ctx, c)
 		if err != nil {
 			return err
 		}
-		stats = slices.DeleteFunc(stats, func(s client.Stat) bool { return !strings.HasPrefix(s.Name, prefix) })
+		stats = slices.DeleteFunc(stats, func(s admin.Stat) bool { return !strings.HasPrefix(s.Name, prefix) })
 		byName := make(map[string]uint64, len(stats))
 		for _, s := range stats {
 			byName[s.Name] = s.Value

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
 	"github.com/leasemq/leasemq/internal/admin/summary"
 )
@@ -272,7 +273,7 @@ func readWaitingWork(ctx context.Context, a *app, c *client.Client, scope groupS
 	if err != nil {
 		return nil, err
 	}
-	groups, err := c.ListGroups(ctx)
+	groups, err := admin.ListGroups(ctx, c)
 	if err != nil {
 		return nil, err
 	}

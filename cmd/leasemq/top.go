@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/admin/top"
 )
@@ -97,7 +98,7 @@ func (a *app) reach(ctx context.Context) error {
 func firstLook(ctx context.Context, o top.Options, list top.List) (*top.Look, error) {
 	ctx, cancel := context.WithTimeout(ctx, o.Timeout)
 	defer cancel()
-	look, err := o.Ask(ctx, top.Question{Group: o.Group, List: list, Order: client.LeasesByHeld})
+	look, err := o.Ask(ctx, top.Question{Group: o.Group, List: list, Order: admin.LeasesByHeld})
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = fmt.Errorf("the broker did not answer within %v (--timeout): %w", o.Timeout, err)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -203,11 +204,11 @@ func (a *app) listTopics(ctx context.Context, c *client.Client, f client.Backlog
 
 func (a *app) topicPurge() *cobra.Command {
 	return a.topicLoss("purge", "purged", "Delete all messages of a topic and keep the topic",
-		(*client.Client).PurgeTopic)
+		admin.PurgeTopic)
 }
 
 func (a *app) topicDelete() *cobra.Command {
-	c := a.topicLoss("delete", "deleted", "Delete a topic, its messages and its schedules", (*client.Client).DeleteTopic)
+	c := a.topicLoss("delete", "deleted", "Delete a topic, its messages and its schedules", admin.DeleteTopic)
 	c.Aliases = deleteAliases
 	a.addIfExists(c, "topic", client.ErrTopicNotFound)
 	return c
@@ -215,7 +216,7 @@ func (a *app) topicDelete() *cobra.Command {
 
 // topicLoss builds the commands "topic purge" and "topic delete". Both ask for confirmation, because groups may still
 // need the messages.
-func (a *app) topicLoss(verb, done, short string, call func(*client.Client, context.Context, string) error) *cobra.Command {
+func (a *app) topicLoss(verb, done, short string, call func(context.Context, *client.Client, string) error) *cobra.Command {
 	c := &cobra.Command{Use: verb + " NAME", Short: short, Long: short + ".\n\n" + askHelp, Args: oneName("topic")}
 	lost := lostOfTopic
 	if verb == "delete" {
@@ -226,7 +227,7 @@ func (a *app) topicLoss(verb, done, short string, call func(*client.Client, cont
 		if verb == "delete" {
 			schedules = schedulesOfTopic(ctx, c, name)
 		}
-		if err := call(c, ctx, name); err != nil {
+		if err := call(ctx, c, name); err != nil {
 			return err
 		}
 		a.noteAbsentStandbys(ctx, c)

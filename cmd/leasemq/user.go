@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/config/secretfile"
 	"github.com/leasemq/leasemq/internal/text/nearest"
 	"github.com/leasemq/leasemq/protocol"
@@ -47,9 +48,9 @@ Commands log in with --user or ` + userEnv + `.
 }
 
 // parseRights parses the values of --allow.
-func parseRights(texts []string) (list []client.UserRight, err error) {
+func parseRights(texts []string) (list []admin.UserRight, err error) {
 	for _, text := range texts {
-		x, err := client.ParseRight(text)
+		x, err := admin.ParseRight(text)
 		if err != nil {
 			return nil, usageError{fmt.Errorf("--allow: %w", err)}
 		}
@@ -102,7 +103,7 @@ creates the first user. --yes skips the question, and scripts are never asked.
 			}
 			ctx, cancel := context.WithTimeout(ctx, a.timeout)
 			defer cancel()
-			if err := c.AddLimitedUser(ctx, args[0], password, *limits, rights...); err != nil {
+			if err := admin.AddUser(ctx, c, args[0], password, *limits, rights...); err != nil {
 				return err
 			}
 			a.warnIfShort(args[0], password)
@@ -120,10 +121,10 @@ creates the first user. --yes skips the question, and scripts are never asked.
 	return c
 }
 
-func (a *app) users(ctx context.Context, c *client.Client) ([]client.User, error) {
+func (a *app) users(ctx context.Context, c *client.Client) ([]admin.User, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	return c.Users(ctx)
+	return admin.Users(ctx, c)
 }
 
 func passwordFlag(c *cobra.Command, file *string) {
@@ -171,7 +172,7 @@ func (a *app) userList() *cobra.Command {
 		Short:   "List the users, their rights and their limits",
 		Args:    noArguments,
 		RunE: a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
-			users, err := c.Users(ctx)
+			users, err := admin.Users(ctx, c)
 			if err != nil {
 				return err
 			}
@@ -224,7 +225,7 @@ the limits that it names. The changes apply at once, including on open connectio
 				}
 			}
 			if len(*limits) > 0 {
-				if err := c.SetLimits(ctx, args[0], *limits...); err != nil {
+				if err := admin.SetLimits(ctx, c, args[0], *limits...); err != nil {
 					return err
 				}
 			}
@@ -269,7 +270,7 @@ A new password is asked for twice at the terminal, or read from --password-file.
 			}
 			ctx, cancel := context.WithTimeout(ctx, a.timeout)
 			defer cancel()
-			if err := c.SetPassword(ctx, name, password); err != nil {
+			if err := admin.SetPassword(ctx, c, name, password); err != nil {
 				return err
 			}
 			a.warnIfShort(name, password)
@@ -289,7 +290,7 @@ func (a *app) userDelete() *cobra.Command {
 their leased messages. After the last user is deleted, clients no longer need to log in.`,
 		Args: oneUser,
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
-			if err := c.DeleteUser(ctx, args[0]); err != nil {
+			if err := admin.DeleteUser(ctx, c, args[0]); err != nil {
 				return err
 			}
 			return a.done("deleted", "user", args[0])
@@ -306,12 +307,12 @@ func oneUser(c *cobra.Command, args []string) error {
 }
 
 // replaceRights replaces the rights of a user, and lists those that the user has lost.
-func (a *app) replaceRights(ctx context.Context, c *client.Client, name string, rights []client.UserRight) error {
-	users, _ := c.Users(ctx) // SetRights reports what is wrong
-	if err := c.SetRights(ctx, name, rights...); err != nil {
+func (a *app) replaceRights(ctx context.Context, c *client.Client, name string, rights []admin.UserRight) error {
+	users, _ := admin.Users(ctx, c) // SetRights reports what is wrong
+	if err := admin.SetRights(ctx, c, name, rights...); err != nil {
 		return err
 	}
-	i := slices.IndexFunc(users, func(u client.User) bool { return u.Name == name })
+	i := slices.IndexFunc(users, func(u admin.User) bool { return u.Name == name })
 	if i < 0 || len(rights) == 0 {
 		return nil
 	}
@@ -341,7 +342,7 @@ log-ins and new topics are refused. Acks, heartbeats and renewals are never slow
 }
 
 // userLimitsFlag is a repeatable flag that takes limits of a user, separated by commas.
-type userLimitsFlag []client.UserLimit
+type userLimitsFlag []admin.UserLimit
 
 func (f *userLimitsFlag) Type() string { return "NAME=NUMBER" }
 
@@ -359,13 +360,13 @@ func (f *userLimitsFlag) Set(s string) error {
 		if err != nil {
 			return err
 		}
-		*f = append(slices.DeleteFunc(*f, func(y client.UserLimit) bool { return y.Number == x.Number }), x)
+		*f = append(slices.DeleteFunc(*f, func(y admin.UserLimit) bool { return y.Number == x.Number }), x)
 	}
 	return nil
 }
 
 // parseUserLimit reads a limit like requests=1000, bytes=10MB or topics=none.
-func parseUserLimit(s string) (x client.UserLimit, err error) {
+func parseUserLimit(s string) (x admin.UserLimit, err error) {
 	name, value, ok := strings.Cut(s, "=")
 	if !ok {
 		return x, fmt.Errorf("a name and a number are needed, like requests=1000; the names are %s", strings.Join(protocol.UserLimitNames(), ", "))

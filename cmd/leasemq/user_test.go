@@ -107,7 +107,7 @@ func TestCommandsWithUsers(t *testing.T) {
 func TestRefusedBeforeThereAreUsers(t *testing.T) {
 	t.Parallel()
 	a := &app{addr: "broker:7650", user: "ada"}
-	text := inWords(a.noBroker(&client.StatusError{Op: protocol.OpHello, Status: protocol.LoginRequired, Message: "the broker has no users yet"}))
+	text := inWords(a.noBroker(&client.StatusError{Op: client.Op(protocol.OpHello), Status: client.StatusLoginRequired, Message: "the broker has no users yet"}))
 	if !strings.Contains(text, "broker:7650") || !strings.Contains(text, "the broker has no users yet") || strings.Contains(text, "has users") || strings.Contains(text, "--user") {
 		t.Error(text)
 	}

@@ -227,7 +227,7 @@ func (a *app) workGuardCommand() *cobra.Command {
 // workRulesParser returns the parser for the group rules that a persistent process states. It applies defaultProfile
 // unless the process names a profile.
 func workRulesParser(defaultProfile string) work.ParseRules {
-	return func(values map[string]string) (stated, all client.GroupRules, err error) {
+	return func(values map[string]string) (stated, all protocol.GroupRules, err error) {
 		flags := pflag.NewFlagSet("rules", pflag.ContinueOnError)
 		rules, heartbeats, profile := newRuleFlags(flags), newHeartbeatsFlag(flags), newProfileFlag(flags)
 		if err := profile.Set(defaultProfile); err != nil {

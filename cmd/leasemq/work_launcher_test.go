@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 
@@ -53,7 +54,7 @@ func TestWorkPerMessageUnderNpm(t *testing.T) {
 		save("one", () => save("two", () => deep(10)));`)
 	w.drain(`[ $LEASEMQ_JOB_ATTEMPT = 2 ] || exec npm start; echo $LEASEMQ_JOB_CHECKPOINT >checkpoint; exit 1`)
 	w.wantFile("checkpoint", "two\n")
-	_, history, err := w.client.ShowDead(within(t), "g", sent.ID)
+	_, history, err := admin.ShowDead(within(t), w.client, "g", sent.ID)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
@@ -108,7 +109,7 @@ func TestWorkResultAndOutputLines(t *testing.T) {
 // traceback returns the traceback of a dead job.
 func (w *workTest) traceback(sent client.SendResult) string {
 	w.Helper()
-	_, history, err := w.client.ShowDead(within(w.T), "g", sent.ID)
+	_, history, err := admin.ShowDead(within(w.T), w.client, "g", sent.ID)
 	if err != nil {
 		w.Fatal(err)
 	}

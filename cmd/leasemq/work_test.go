@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 
@@ -452,7 +453,7 @@ func TestWorkNeverStartsAJobThatItIsStillRunning(t *testing.T) {
 			at(t, w.broker, "", "lease", "release", "--group", "g", sent.ID.String())
 			starts := func() int { return strings.Count(w.file("starts"), "\n") }
 			w.await("the next delivery", func() bool {
-				for l, err := range w.client.Leases(within(t), "g", client.LeaseQuery{}) {
+				for l, err := range admin.Leases(within(t), w.client, "g", admin.LeaseQuery{}) {
 					if err == nil && strings.Contains(l.Progress, "earlier attempt") {
 						return true
 					}

@@ -21,7 +21,7 @@ func TestCountsNewMessagesAtReusedOffsets(t *testing.T) {
 		{2, 900, 0, 6}, // the topic was deleted and created again
 	} {
 		d := new(client.Delivery)
-		d.ID, d.Offset = codec.NewMessageID(step.epoch, step.position), step.offset
+		d.ID, d.Offset = client.MessageID(codec.NewMessageID(step.epoch, step.position)), step.offset
 		if err := count(t.Context(), d); err != nil {
 			t.Fatal(err)
 		}

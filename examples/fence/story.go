@@ -15,7 +15,6 @@ import (
 	_ "modernc.org/sqlite"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 // payment is the body of a message.
@@ -214,7 +213,7 @@ func (s *story) ack(h *holder, d *client.Delivery) (answer string) {
 	var refusal *client.StatusError
 	if errors.As(err, &refusal) {
 		answer, err = fmt.Sprintf("%v (%v)", refusal.Status, refusal.Reason), nil
-		if refusal.Reason == protocol.ReasonRegranted {
+		if refusal.Reason == client.ReasonRegranted {
 			answer = fmt.Sprintf("%v (%v as %s)", refusal.Status, refusal.Reason, short(results[0].Token))
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 )
 
@@ -76,7 +77,7 @@ func TestAClientFollowsTheLeaderAndKeepsItsLease(t *testing.T) {
 				}
 				t.Fatal(err)
 			}
-			leader := func() string { return must(c.Cluster(t.Context())).Leader().Name }
+			leader := func() string { return must(admin.Cluster(t.Context(), c)).Leader().Name }
 			retry(func() string {
 				if c != nil {
 					c.Close()
@@ -102,7 +103,7 @@ func TestAClientFollowsTheLeaderAndKeepsItsLease(t *testing.T) {
 				testwait.NoError(t, func() error {
 					ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 					defer cancel()
-					_, _, err := c.TransferLead(ctx, to)
+					_, _, err := admin.TransferLead(ctx, c, to)
 					return err
 				})
 				return leader()

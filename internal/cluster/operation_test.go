@@ -14,6 +14,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/backup"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
@@ -68,7 +69,7 @@ func TestABackupContinuesAtAnotherLeader(t *testing.T) {
 				testwait.NoError(t, func() error {
 					ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 					defer cancel()
-					_, _, err := c.TransferLead(ctx, "")
+					_, _, err := admin.TransferLead(ctx, c, "")
 					return err
 				})
 				send(t, c, 2)

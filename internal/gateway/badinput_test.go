@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/gateway/bridge"
 	"github.com/leasemq/leasemq/internal/gateway/grpcapi"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
@@ -224,12 +225,12 @@ func TestAccessKeysHaveTheRightsOfTheirUsers(t *testing.T) {
 		const password = "a long password"
 		w.check(w.admin.CreateTopicWith(w.Context(), testTopic, client.TopicOptions{Queues: 1}))
 		w.createGroup(func(*client.GroupOptions) {})
-		admin := w.admin
+		operator := w.admin
 		for _, user := range [][2]string{{"root", "manage *"}, {"shop", "send topic:orders"}, {"worker", "consume *"}} {
-			right, err := client.ParseRight(user[1])
+			right, err := admin.ParseRight(user[1])
 			w.check(err)
-			w.check(admin.AddUser(w.Context(), user[0], password, right))
-			admin = w.dialAs(client.LoginAs("root", password))
+			w.check(admin.AddUser(w.Context(), operator, user[0], password, nil, right))
+			operator = w.dialAs(client.LoginAs("root", password))
 		}
 		keys := func(lines ...string) *Keys {
 			k, err := ParseKeys(strings.Join(lines, " "+password+"\n") + " " + password)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/gateway/remoting"
 )
 
@@ -51,7 +52,7 @@ func TestEachBroadcastingConsumerGetsItsTagsThroughRestarts(t *testing.T) {
 		all.c.decide(open, remoting.Commit)
 		job := all.wantJob("committed", 2*time.Second)
 		w.wantSuccess(all.c.sendToRetryTopic(job)) // an orderly listener gives up
-		if groups, err := w.admin.ListGroups(w.Context()); err != nil || len(groups) > 0 {
+		if groups, err := admin.ListGroups(w.Context(), w.admin); err != nil || len(groups) > 0 {
 			w.Errorf("got the groups %v and the error %v, want neither", groups, err)
 		}
 	})
@@ -79,12 +80,12 @@ func TestBroadcastingConsumerContinuesAfterItsOffsetHasBecomeInvalid(t *testing.
 		w.createTopic(1)
 		q := g.broadcaster().openAtEnd()
 		q.c.sendBodies("deleted")
-		w.check(w.admin.PurgeTopic(w.Context(), testTopic))
+		w.check(admin.PurgeTopic(w.Context(), w.admin, testTopic))
 		q.c.sendBodies("kept")
 		time.Sleep(time.Second)
 		q.wantJob("kept", time.Second)
 
-		w.check(w.admin.DeleteTopic(w.Context(), testTopic))
+		w.check(admin.DeleteTopic(w.Context(), w.admin, testTopic))
 		w.createTopic(1)
 		q.c.sendBodies("1", "2", "3")
 		time.Sleep(time.Second)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/gateway/remoting"
 )
 
@@ -332,7 +333,7 @@ func TestTopicWithTotalOrderDeliversOneJobAtATime(t *testing.T) {
 		"created again with one queue": func(w *world, g *testGateway) *testGateway {
 			g.client("grpc").sendBodies("creates the topic")
 			g.client("grpc").sendBodies("finds 8 queues")
-			w.check(w.admin.DeleteTopic(w.Context(), testTopic))
+			w.check(admin.DeleteTopic(w.Context(), w.admin, testTopic))
 			w.check(w.admin.CreateTopicWith(w.Context(), testTopic, client.TopicOptions{Queues: 1}))
 			time.Sleep(time.Minute)
 			return g

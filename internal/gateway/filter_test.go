@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/gateway/remoting"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
@@ -53,7 +54,7 @@ func TestConsumerWithOtherTagsIsRefusedAndSkipsNothing(t *testing.T) {
 		w.wantBodies(c.receiveAll(filtered("A || B || C")), "B", "A")
 
 		changes := 0
-		for action, err := range w.admin.Actions(w.Context(), client.ActionFilter{}) {
+		for action, err := range admin.Actions(w.Context(), w.admin, admin.ActionFilter{}) {
 			if w.check(err); action.Name == "group filter" {
 				changes++
 			}
@@ -191,9 +192,9 @@ func TestFilterIsWidenedBesideASessionThatDoesNotReadTheTopic(t *testing.T) {
 func (w *world) startGatewayWithRights(edit func(*Options), text string) *testGateway {
 	w.startGatewayWithKey("ROOT")
 	w.admin = w.dialAs(func(context.Context) (string, string, error) { return "root", testPassword, nil })
-	right, err := client.ParseRight(text)
+	right, err := admin.ParseRight(text)
 	w.check(err)
-	w.check(w.admin.AddUser(w.Context(), "shop", testPassword, right))
+	w.check(admin.AddUser(w.Context(), w.admin, "shop", testPassword, nil, right))
 	return w.startGateway(func(o *Options) {
 		edit(o)
 		o.Keys, err = ParseKeys("K secret shop " + testPassword)

@@ -28,6 +28,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/gateway/bridge"
 	"github.com/leasemq/leasemq/internal/gateway/grpcapi"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
@@ -132,7 +133,7 @@ func (w *world) sessions() (ids []uint64) {
 }
 
 func (w *world) deadLetters() uint64 {
-	n, err := w.admin.CountDead(w.Context(), testGroup, "")
+	n, err := admin.CountDead(w.Context(), w.admin, testGroup, "")
 	w.check(err)
 	return n
 }

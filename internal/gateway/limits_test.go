@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/gateway/grpcapi"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
 )
@@ -28,9 +29,9 @@ func (w *world) rootKeys(name string) *Keys {
 }
 
 func (w *world) startGatewayWithKey(name string) *testGateway {
-	right, err := client.ParseRight("send,consume,manage *")
+	right, err := admin.ParseRight("send,consume,manage *")
 	w.check(err)
-	w.check(w.admin.AddUser(w.Context(), "root", testPassword, right))
+	w.check(admin.AddUser(w.Context(), w.admin, "root", testPassword, nil, right))
 	return w.startGateway(func(o *Options) { o.Keys = w.rootKeys(name) })
 }
 

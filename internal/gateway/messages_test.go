@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -184,7 +185,7 @@ func TestEveryDeliveryHasItsFencingToken(t *testing.T) {
 		for range 2 {
 			got := c.receiveOne(time.Second, "job").Properties[property]
 			var want []string
-			for l, err := range w.admin.Leases(w.Context(), testGroup, client.LeaseQuery{}) {
+			for l, err := range admin.Leases(w.Context(), w.admin, testGroup, admin.LeaseQuery{}) {
 				w.check(err)
 				want = append(want, fmt.Sprint(l.Token))
 			}

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/gateway/bridge"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
 )
@@ -85,7 +86,7 @@ func TestOpenTransactionIsCheckedAfterItsProducerAndGatewayHaveDied(t *testing.T
 
 func (w *world) wantDelayed(want uint64) {
 	w.Helper()
-	_, got, err := w.admin.ListDelayed(w.Context(), testTopic, time.Time{}, 1)
+	got, err := admin.CountDelayed(w.Context(), w.admin, testTopic)
 	if w.check(err); got != want {
 		w.Fatalf("there are %d delayed messages, want %d", got, want)
 	}
@@ -139,8 +140,12 @@ func TestDeferredRollbackLooksLikeAnOpenTransactionToVersion07(t *testing.T) {
 
 		// A gateway looks at the messages in this list that have no calendar time.
 		const checkWindow = 30 * 24 * time.Hour
-		listed, _, err := w.admin.ListDelayed(w.Context(), testTopic, time.Now().Add(bridge.TransactionDelay-checkWindow), 2)
-		if w.check(err); len(listed) != 1 || listed[0].Calendar || listed[0].ID.String() == sent {
+		var listed []*admin.DelayedInfo
+		for x, err := range admin.ListDelayed(w.Context(), w.admin, testTopic, admin.DelayedQuery{From: time.Now().Add(bridge.TransactionDelay - checkWindow)}) {
+			w.check(err)
+			listed = append(listed, x)
+		}
+		if len(listed) != 1 || listed[0].Calendar || listed[0].ID.String() == sent {
 			w.Errorf("got %+v, want one rescheduled message without a calendar time", listed)
 		}
 	})

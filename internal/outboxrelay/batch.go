@@ -334,8 +334,8 @@ func (b *batch) sendRound(ctx context.Context, to *client.Producer, jobs []job) 
 				b.reject(round[i].row, fmt.Errorf("%sthe key belongs to shard %s; restart the relay with all shards in --shards",
 					wrongShardPrefix, refusal.RightShard))
 			}
-		case refused && refusal.Op == protocol.OpSend && !errors.Is(result.Err, client.ErrOutcomeUnknown) &&
-			(refusal.Status == protocol.Invalid || refusal.Status == protocol.TooLarge):
+		case refused && protocol.Opcode(refusal.Op) == protocol.OpSend && !errors.Is(result.Err, client.ErrOutcomeUnknown) &&
+			(refusal.Status == client.StatusInvalid || refusal.Status == client.StatusTooLarge):
 			b.reject(round[i].row, refusal)
 		default:
 			failure = cmp.Or(failure, result.Err)

@@ -21,6 +21,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/internal/testing/testdb"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
@@ -100,8 +101,11 @@ func (d *deployment) startNode(i int) {
 func (d *deployment) restartLeader() {
 	var leader int
 	testwait.Until(d.t, "a leader", func() bool {
-		members, _ := d.client.Members(d.t.Context())
-		leader = slices.IndexFunc(members, func(m client.Member) bool { return m.Role == protocol.RoleLeader })
+		var members []admin.Member
+		if status, err := admin.Cluster(d.t.Context(), d.client); err == nil {
+			members = status.Members
+		}
+		leader = slices.IndexFunc(members, func(m admin.Member) bool { return m.Role == protocol.RoleLeader })
 		return leader >= 0
 	})
 	must(d.t, d.nodes[leader].Kill())
@@ -328,7 +332,7 @@ func TestFrozenRelay(t *testing.T) {
 		t.Logf("frozen with %d jobs stored and %d rows left; replaced after %v", stored, left, time.Since(frozenAt))
 		d.awaitWaiting()
 		d.expectBodies("t", want...)
-		must(t, d.client.DeleteTopic(t.Context(), "t")) // the broker forgets the keys, as it would during a long freeze
+		must(t, admin.DeleteTopic(t.Context(), d.client, "t")) // the broker forgets the keys, as it would during a long freeze
 		must(t, d.client.CreateTopicWith(t.Context(), "t", client.TopicOptions{Queues: 1}))
 		must(t, frozen.Process.Signal(syscall.SIGCONT))
 		d.awaitLog("standing by", 2)

@@ -16,6 +16,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/internal/testing/testdb"
@@ -162,18 +163,18 @@ func largeRows(t *testing.T, s *shop) {
 }
 
 func forbiddenTopic(t *testing.T, s *shop) {
-	right := func(text string) client.UserRight {
-		right, err := client.ParseRight(text)
+	right := func(text string) admin.UserRight {
+		right, err := admin.ParseRight(text)
 		must(t, err)
 		return right
 	}
 	must(t, errors.Join(s.client.CreateTopicWith(t.Context(), "open", client.TopicOptions{Queues: 1}), s.client.CreateTopicWith(t.Context(), "closed", client.TopicOptions{Queues: 1})))
-	must(t, s.client.AddUser(t.Context(), "root", "root", right("manage *")))
-	admin, err := s.dialAs("root")(t.Context())
+	must(t, admin.AddUser(t.Context(), s.client, "root", "root", nil, right("manage *")))
+	operator, err := s.dialAs("root")(t.Context())
 	must(t, err)
 	s.client.Close()
-	s.client = admin
-	must(t, admin.AddUser(t.Context(), "relay", "relay", right("send topic:open")))
+	s.client = operator
+	must(t, admin.AddUser(t.Context(), operator, "relay", "relay", nil, right("send topic:open")))
 	tx := s.begin()
 	for range maxBatchRows + 1 {
 		s.add(tx, "closed", "", "")
@@ -188,7 +189,7 @@ func forbiddenTopic(t *testing.T, s *shop) {
 	s.add(s.db, "open", "", "shows that the relay works")
 	r.awaitMetric(working)
 
-	must(t, admin.SetRights(t.Context(), "relay", right("send topic:*")))
+	must(t, admin.SetRights(t.Context(), operator, "relay", right("send topic:*")))
 	s.awaitWaiting()
 	if n := len(s.stored("closed")); n != maxBatchRows+1 {
 		t.Errorf("%d rows were sent after the right was granted", n)
@@ -262,7 +263,7 @@ func databaseOutage(t *testing.T, s *shop) {
 	s.server.Kill()
 	s.network.Pass(brokertest.ToClients, protocol.OpSend)
 	r.awaitLog("cannot delete the rows that were sent")
-	must(t, s.client.DeleteTopic(t.Context(), "t")) // the broker forgets the key, as it does in a long outage
+	must(t, admin.DeleteTopic(t.Context(), s.client, "t")) // the broker forgets the key, as it does in a long outage
 	s.server.Restart()
 	testwait.NoError(t, s.db.Ping)
 	s.db.SetMaxIdleConns(0)

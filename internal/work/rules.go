@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/work/declare"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -17,7 +16,7 @@ type statedRules map[string]json.RawMessage
 
 // ParseRules converts flags of "leasemq group create", given by name without dashes, to rules. stated has the rules that
 // the flags set one by one, and all also has those of the profile.
-type ParseRules func(flags map[string]string) (stated, all client.GroupRules, err error)
+type ParseRules func(flags map[string]string) (stated, all protocol.GroupRules, err error)
 
 // flagsByGroup merges the rules of the subscriptions of each group. It omits groups without rules.
 func flagsByGroup(subscriptions []subscription) (map[string]map[string]string, error) {
@@ -96,7 +95,7 @@ func (r *runner) groupsOf(subscriptions []subscription) (map[string]declare.Grou
 }
 
 // warnAboutDifferences logs each stated rule that the group does not have.
-func (r *runner) warnAboutDifferences(group string, stated, current client.GroupRules) {
+func (r *runner) warnAboutDifferences(group string, stated, current protocol.GroupRules) {
 	wanted := stated.Merge(current)
 	for i := range protocol.Rules {
 		x := &protocol.Rules[i]

@@ -300,11 +300,11 @@ func (r *stepReply) setError(err error) {
 func newEndedChild(s *client.Step) endedChild {
 	c := endedChild{ID: idText(s.ID), State: s.State.String()}
 	switch s.State {
-	case protocol.StepDone:
+	case client.StepDone:
 		c.Data, c.DataBase64 = textOrBytes(s.Value)
-	case protocol.StepTimedOut:
+	case client.StepTimedOut:
 		c.Error = string(s.Value)
-	case protocol.StepFailed, protocol.StepClosed:
+	case client.StepFailed, client.StepClosed:
 		c.State, c.Ending, c.Error = "failed", s.Ending, string(s.Value)
 	}
 	return c

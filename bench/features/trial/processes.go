@@ -13,6 +13,8 @@ import (
 	"os/exec"
 	"syscall"
 	"time"
+
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 // command prepares a program that uses the trial's broker and version.
@@ -45,7 +47,7 @@ func start(c *exec.Cmd) <-chan []byte {
 // workInProcess measures how fast a worker drains a backlog, without the time of its start. The worker prints the
 // number of each job that it has done.
 func (t *trial) workInProcess(worker *exec.Cmd) {
-	must(t.client.PauseGroup(ctx, group, time.Hour))
+	must(admin.PauseGroup(ctx, t.client, group, time.Hour))
 	output := start(worker)
 	t.fill()
 	await(func() bool {
@@ -56,7 +58,7 @@ func (t *trial) workInProcess(worker *exec.Cmd) {
 		return false
 	})
 	t.measure(func() {
-		must(t.client.ResumeGroup(ctx, group))
+		must(admin.ResumeGroup(ctx, t.client, group))
 		t.awaitEnd()
 	})
 	must(worker.Process.Signal(syscall.SIGTERM))

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 // Quiet returns the options for a client that logs nothing, because standard error belongs to the command.
@@ -43,7 +43,7 @@ func CloseAll(clients []*client.Client) {
 // NeedTopic creates a topic unless it exists.
 func NeedTopic(ctx context.Context, c *client.Client, topic string, queues int) error {
 	err := c.CreateTopicWith(ctx, topic, client.TopicOptions{Queues: queues})
-	if refusal, ok := errors.AsType[*client.StatusError](err); err == nil || ok && refusal.Status == protocol.TopicExists {
+	if refusal, ok := errors.AsType[*client.StatusError](err); err == nil || ok && refusal.Status == client.StatusTopicExists {
 		return nil
 	}
 	return fmt.Errorf("bench: topic %s: %w", topic, err)
@@ -51,7 +51,7 @@ func NeedTopic(ctx context.Context, c *client.Client, topic string, queues int) 
 
 // FetchMetrics returns the broker's metrics by name.
 func FetchMetrics(ctx context.Context, c *client.Client) (map[string]uint64, error) {
-	stats, err := c.Stats(ctx)
+	stats, err := admin.Stats(ctx, c)
 	if err != nil {
 		return nil, fmt.Errorf("bench: stats: %w", err)
 	}

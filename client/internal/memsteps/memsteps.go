@@ -101,39 +101,39 @@ func (s *Store) List(name string) (list client.JobSteps) {
 
 // refresh updates the state of an open step. It saves no time-out.
 func (s *Store) refresh(r *row) {
-	if r.State != protocol.StepOpen {
+	if r.State != client.StepOpen {
 		return
 	}
 	switch r.Kind {
-	case protocol.StepSleep:
+	case client.StepSleep:
 		if r.deadline <= s.Clock.time() {
-			r.State = protocol.StepDone
+			r.State = client.StepDone
 		}
-	case protocol.StepWait:
+	case client.StepWait:
 		if i := slices.IndexFunc(s.rows, func(x *row) bool { return x.Unread && x.Name == r.SignalName() }); i >= 0 {
-			r.State, r.Value, r.HasValue, s.rows[i].Unread = protocol.StepDone, s.rows[i].Value, true, false
+			r.State, r.Value, r.HasValue, s.rows[i].Unread = client.StepDone, s.rows[i].Value, true, false
 		}
-	case protocol.StepGather:
+	case client.StepGather:
 		if len(s.openChildren(r)) == 0 {
-			r.State = protocol.StepDone
+			r.State = client.StepDone
 		}
-	case protocol.StepChild:
+	case client.StepChild:
 		end, err := s.children.End(r.ID)
 		switch r.Ending = end.Ending; {
 		case err != nil:
-			r.State, r.Value = protocol.StepLost, []byte(err.Error())
+			r.State, r.Value = client.StepLost, []byte(err.Error())
 		case end.Ending == client.EndingDone:
-			r.State, r.Value, r.HasValue = protocol.StepDone, end.Result, end.HasResult
+			r.State, r.Value, r.HasValue = client.StepDone, end.Result, end.HasResult
 			s.size += len(end.Result)
 		case end.Ending != "":
-			r.State, r.Value = protocol.StepFailed, []byte(end.Error)
+			r.State, r.Value = client.StepFailed, []byte(end.Error)
 		}
 	}
 }
 
 func (s *Store) openChildren(gather *row) (open []*row) {
 	for _, c := range gather.children {
-		if s.refresh(c); c.State == protocol.StepOpen {
+		if s.refresh(c); c.State == client.StepOpen {
 			open = append(open, c)
 		}
 	}
@@ -141,7 +141,7 @@ func (s *Store) openChildren(gather *row) (open []*row) {
 }
 
 func (s *Store) isOverdue(r *row) bool {
-	return r.State == protocol.StepOpen && r.deadline != 0 && r.deadline <= s.Clock.time()
+	return r.State == client.StepOpen && r.deadline != 0 && r.deadline <= s.Clock.time()
 }
 
 var kindOfOp = [...]protocol.StepKind{
@@ -174,18 +174,18 @@ func (s *Store) Change(changes []plumbing.StepChange) (results []protocol.StepRe
 		case protocol.StartSleep, protocol.AwaitSignal, protocol.AwaitSignalKeepOpen, protocol.AwaitChildren:
 			if s.refresh(r); s.isOverdue(r) {
 				s.cancelChildren(r, protocol.StepTimedOut)
-				r.State = protocol.StepTimedOut
+				r.State = client.StepTimedOut
 			}
-			if r.State == protocol.StepOpen && (s.awaited == nil || cmp.Or(r.deadline, math.MaxInt64) < cmp.Or(s.awaited.deadline, math.MaxInt64)) {
+			if r.State == client.StepOpen && (s.awaited == nil || cmp.Or(r.deadline, math.MaxInt64) < cmp.Or(s.awaited.deadline, math.MaxInt64)) {
 				s.awaited = r
 			}
 		case protocol.CloseChild:
-			if r.State == protocol.StepFailed {
+			if r.State == client.StepFailed {
 				s.children.Cancel(r.ID)
-				r.State = protocol.StepClosed
+				r.State = client.StepClosed
 			}
 		}
-		results = append(results, protocol.StepResult{State: r.State, Added: !exists, MessageID: r.ID})
+		results = append(results, protocol.StepResult{State: protocol.StepState(r.State), Added: !exists, MessageID: r.ID})
 	}
 	return results, s.isFull(), nil
 }
@@ -211,15 +211,15 @@ func (s *Store) add(key rowKey, x plumbing.StepChange) (r *row, err error) {
 	r = s.insert(key, x.Value)
 	r.ID, r.Key, r.Duration, r.KeepOpen = id, x.Key, x.Duration, x.Op == protocol.AwaitSignalKeepOpen
 	if x.Op == protocol.SaveFailure {
-		r.State, r.HasValue = protocol.StepClosed, false
+		r.State, r.HasValue = client.StepClosed, false
 	} else if x.Op != protocol.SaveValue && x.Op != protocol.SendChild {
-		r.State, r.HasValue = protocol.StepOpen, false
+		r.State, r.HasValue = client.StepOpen, false
 		if x.Duration > 0 {
 			r.deadline = s.Clock.time() + x.Duration
 		}
 	}
 	if x.Op == protocol.AddChild {
-		gather.children, gather.State = append(gather.children, r), protocol.StepOpen
+		gather.children, gather.State = append(gather.children, r), client.StepOpen
 		s.childRows++
 	} else {
 		s.steps++
@@ -229,7 +229,7 @@ func (s *Store) add(key rowKey, x plumbing.StepChange) (r *row, err error) {
 
 func (s *Store) insert(key rowKey, value []byte) *row {
 	r := &row{Step: client.Step{
-		Kind: key.kind, Name: key.name, Key: key.key, State: protocol.StepDone, HasValue: true, Value: slices.Clone(value),
+		Kind: client.StepKind(key.kind), Name: key.name, Key: key.key, State: client.StepDone, HasValue: true, Value: slices.Clone(value),
 	}}
 	if s.byKey == nil {
 		s.byKey = map[rowKey]*row{}
@@ -240,9 +240,9 @@ func (s *Store) insert(key rowKey, value []byte) *row {
 
 func (s *Store) cancelChildren(gather *row, state protocol.StepState) {
 	for _, c := range gather.children {
-		if s.refresh(c); c.State == protocol.StepOpen || c.State == protocol.StepFailed {
+		if s.refresh(c); c.State == client.StepOpen || c.State == client.StepFailed {
 			s.children.Cancel(c.ID)
-			c.State = state
+			c.State = client.StepState(state)
 		}
 	}
 }
@@ -277,14 +277,14 @@ func (s *Store) Signal(name, signalKey string, value []byte) (duplicate bool, er
 	}
 	wait := new(row)
 	for _, r := range s.rows {
-		if r.Kind == protocol.StepWait && r.SignalName() == name {
+		if r.Kind == client.StepWait && r.SignalName() == name {
 			wait = r
 		}
 	}
 	if s.isOverdue(wait) {
-		wait.State = protocol.StepTimedOut
+		wait.State = client.StepTimedOut
 	}
-	if wait.State == protocol.StepTimedOut && !wait.KeepOpen {
+	if wait.State == client.StepTimedOut && !wait.KeepOpen {
 		return false, client.ErrSignalTooLate
 	}
 	if s.signals == protocol.MaxJobSteps/10 {
@@ -310,7 +310,7 @@ func (s *Store) Waiting() Waiting {
 	defer s.mu.Unlock()
 	r := cmp.Or(s.awaited, new(row))
 	s.refresh(r)
-	w := Waiting{Name: r.SignalName(), IsOver: r.State != protocol.StepOpen || s.isOverdue(r), Deadline: r.deadline}
+	w := Waiting{Name: r.SignalName(), IsOver: r.State != client.StepOpen || s.isOverdue(r), Deadline: r.deadline}
 	for _, gather := range s.rows {
 		for _, c := range s.openChildren(gather) {
 			w.Children = append(w.Children, c.ID)

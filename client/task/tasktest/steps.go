@@ -44,7 +44,7 @@ func (q *Queue) CancelJob(ctx context.Context, ref client.JobRef) ([]client.Canc
 	return nil, nil
 }
 
-// StepsOfJob is like client.Client.StepsOfJob, but omits times, and failures that are not final. Tests usually call it
+// StepsOfJob is like client.Client.ListSteps, but omits times, and failures that are not final. Tests usually call it
 // through task.Job.Steps.
 func (q *Queue) StepsOfJob(ctx context.Context, ref client.JobRef) (client.JobSteps, error) {
 	e, err := q.find(ref)

@@ -332,7 +332,7 @@ func (q *Queue) maxFailures(topic string) int {
 		return 0
 	}
 	profile, _ := protocol.ProfileNamed(protocol.WorkerProfile)
-	rules := profile.Complete(client.GroupRules{})
+	rules := profile.Complete(protocol.GroupRules{})
 	declare.AllowRetries(&rules, retries)
 	return int(rules.MaxFailures)
 }

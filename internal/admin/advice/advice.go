@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -33,7 +33,7 @@ type Advice struct {
 	// Notes are further conclusions from the measurements.
 	Notes []Note `json:"notes"`
 	// Rules has the changed settings for plumbing.UpdateGroup, and zeros for the others.
-	Rules client.GroupRules `json:"-"`
+	Rules protocol.GroupRules `json:"-"`
 }
 
 // Measured holds the measurements on which the advice is based. Times are in milliseconds.
@@ -67,7 +67,7 @@ type Note struct {
 }
 
 // For returns the advice for a group. info is the result of client.Client.ShowGroup.
-func For(info *client.GroupInfo, m *client.GroupMeasures, o Options) *Advice {
+func For(info *protocol.ShowGroupAnswer, m *admin.GroupMeasures, o Options) *Advice {
 	now, t, acks := info.Rules, timesOf(m, o), m.Work.Count
 	a := &Advice{Group: info.Name, AcksNeeded: EnoughAcks, Changes: []Change{}, Notes: []Note{}, Measured: Measured{
 		m.Since.Milliseconds(), acks, m.Work.Quantile(0.5).Milliseconds(), t.P99.Milliseconds(), t.P999.Milliseconds(), m.Work.Longest.Milliseconds(), t.Pause.Milliseconds(),
@@ -104,7 +104,7 @@ func For(info *client.GroupInfo, m *client.GroupMeasures, o Options) *Advice {
 }
 
 // change recommends a value for the rule with the given flag, unless now already has it. It updates now.
-func (a *Advice) change(now *client.GroupRules, flag string, value uint64, why string) {
+func (a *Advice) change(now *protocol.GroupRules, flag string, value uint64, why string) {
 	for i := range protocol.Rules {
 		x := &protocol.Rules[i]
 		if x.Flag != flag || x.Get(now) == value {
@@ -130,7 +130,7 @@ func flagValue(x *protocol.Rule, value uint64) string {
 
 // setLease recommends the lease l, and the limits on renewals and total time that it needs. seen is the longest time
 // that a message has taken so far, acked or not.
-func (a *Advice) setLease(now *client.GroupRules, l Lease, seen time.Duration, m *client.GroupMeasures) {
+func (a *Advice) setLease(now *protocol.GroupRules, l Lease, seen time.Duration, m *admin.GroupMeasures) {
 	a.change(now, "invisible", ms(l.Length), l.Why)
 	if now.MaxInvisibleMs < now.InvisibleMs {
 		a.change(now, "max-invisible", ms(l.Length), "The maximum must be at least as long as the lease.")
@@ -155,7 +155,7 @@ func (a *Advice) setLease(now *client.GroupRules, l Lease, seen time.Duration, m
 	}
 }
 
-func usedUp(m *client.GroupMeasures, now *client.GroupRules) string {
+func usedUp(m *admin.GroupMeasures, now *protocol.GroupRules) string {
 	return fmt.Sprintf("%s refused because the %d that the group allows were used up.",
 		count(m.RenewalsUsedUp, "renewal was", "renewals were"), now.MaxRenewals)
 }

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -68,13 +68,13 @@ func TestReach(t *testing.T) {
 }
 
 // times makes n times of which 1 % less 0.1 % take p99, and 0.1 % p999.
-func times(n uint64, usual, p99, p999 time.Duration) client.Times {
+func times(n uint64, usual, p99, p999 time.Duration) admin.Times {
 	last, slow := n/500, n/50
-	return client.Times{Count: n, Longest: p999, Classes: []client.TimeClass{{Most: usual, Count: n - slow - last}, {Most: p99, Count: slow}, {Most: p999, Count: last}}}
+	return admin.Times{Count: n, Longest: p999, Classes: []admin.TimeClass{{Most: usual, Count: n - slow - last}, {Most: p99, Count: slow}, {Most: p999, Count: last}}}
 }
 
-func lates(n uint64, most time.Duration) client.Times {
-	return client.Times{Count: n, Longest: most, Classes: []client.TimeClass{{Most: most, Count: n}}}
+func lates(n uint64, most time.Duration) admin.Times {
+	return admin.Times{Count: n, Longest: most, Classes: []admin.TimeClass{{Most: most, Count: n}}}
 }
 
 func TestFor(t *testing.T) {
@@ -82,41 +82,41 @@ func TestFor(t *testing.T) {
 	for _, x := range []struct {
 		name    string
 		rules   protocol.GroupRules
-		m       client.GroupMeasures
-		cursors []client.CursorInfo
+		m       admin.GroupMeasures
+		cursors []protocol.CursorInfo
 		command string
 		says    []string // in the reasons and notes, one after the other
 	}{
-		{"short tail", protocol.GroupRules{}, client.GroupMeasures{Work: times(5000, sec, 2*sec, 2310*msec), HeartbeatsLate: lates(50, 412*msec)}, nil,
+		{"short tail", protocol.GroupRules{}, admin.GroupMeasures{Work: times(5000, sec, 2*sec, 2310*msec), HeartbeatsLate: lates(50, 412*msec)}, nil,
 			"--invisible 4s", []string{"rounded up to 4s", "leases of 4s end before sessions do (10s)"}},
-		{"as it should be", protocol.GroupRules{InvisibleMs: 15_000}, client.GroupMeasures{Work: times(5000, sec, 11*sec, 13*sec), HeartbeatsLate: lates(5000, 20*msec)}, nil,
+		{"as it should be", protocol.GroupRules{InvisibleMs: 15_000}, admin.GroupMeasures{Work: times(5000, sec, 11*sec, 13*sec), HeartbeatsLate: lates(5000, 20*msec)}, nil,
 			"", nil},
-		{"long tail", protocol.GroupRules{InvisibleMs: 10_000}, client.GroupMeasures{Work: times(5000, sec, 6*sec, 5*min1)}, nil,
+		{"long tail", protocol.GroupRules{InvisibleMs: 10_000}, admin.GroupMeasures{Work: times(5000, sec, 6*sec, 5*min1)}, nil,
 			"--invisible 30s", []string{"5 times 6s, rounded up to 30s,"}},
-		{"one renewal is too few", protocol.GroupRules{MaxRenewals: 1}, client.GroupMeasures{Work: times(5000, sec, 6*sec, 5*min1)}, nil,
+		{"one renewal is too few", protocol.GroupRules{MaxRenewals: 1}, admin.GroupMeasures{Work: times(5000, sec, 6*sec, 5*min1)}, nil,
 			"--max-renewals -1", []string{"1 renewal carries a lease for 4m10s, and messages have taken up to 5m0s"}},
-		{"hours", protocol.GroupRules{}, client.GroupMeasures{Work: times(200, min1, 18*min1, 42*min1)}, nil,
+		{"hours", protocol.GroupRules{}, admin.GroupMeasures{Work: times(200, min1, 18*min1, 42*min1)}, nil,
 			"--invisible 1m --max-total 1h30m", []string{"A cap of 1h30m", "only jobs that would never end"}},
-		{"minutes, and few of them", protocol.GroupRules{}, client.GroupMeasures{Work: times(200, sec, 2*min1, 130*sec)}, nil, "", nil},
-		{"few, and none used up", protocol.GroupRules{}, client.GroupMeasures{Work: times(999, sec, 2*sec, 3*sec)}, nil, "", nil},
-		{"renewals used up", protocol.GroupRules{}, client.GroupMeasures{Work: times(20, sec, 2*sec, 3*sec), RenewalsRefused: 7, RenewalsUsedUp: 7}, nil,
+		{"minutes, and few of them", protocol.GroupRules{}, admin.GroupMeasures{Work: times(200, sec, 2*min1, 130*sec)}, nil, "", nil},
+		{"few, and none used up", protocol.GroupRules{}, admin.GroupMeasures{Work: times(999, sec, 2*sec, 3*sec)}, nil, "", nil},
+		{"renewals used up", protocol.GroupRules{}, admin.GroupMeasures{Work: times(20, sec, 2*sec, 3*sec), RenewalsRefused: 7, RenewalsUsedUp: 7}, nil,
 			"--max-renewals -1", []string{"7 renewals were refused because the 3 that the group allows were used up"}},
-		{"a cap below the lease", protocol.GroupRules{InvisibleMs: 2000, MaxInvisibleMs: 3000, MaxTotalMs: 3000}, client.GroupMeasures{Work: times(5000, sec, 6*sec, 7*sec)}, nil,
+		{"a cap below the lease", protocol.GroupRules{InvisibleMs: 2000, MaxInvisibleMs: 3000, MaxTotalMs: 3000}, admin.GroupMeasures{Work: times(5000, sec, 6*sec, 7*sec)}, nil,
 			"--invisible 9s --max-invisible 9s --max-total 15s", []string{"", "The maximum must be at least", "close to the cap", "leases of 9s end before"}},
-		{"heartbeats too tight", protocol.GroupRules{}, client.GroupMeasures{Work: times(5, sec, sec, sec), HeartbeatsLate: lates(50, 6*sec)}, nil,
+		{"heartbeats too tight", protocol.GroupRules{}, admin.GroupMeasures{Work: times(5, sec, sec, sec), HeartbeatsLate: lates(50, 6*sec)}, nil,
 			"--session-timeout 20s", []string{"Too short: a live worker was silent for 9s, and after 10s"}},
-		{"no room for three heartbeats", protocol.GroupRules{HeartbeatMs: 5000, SessionTimeoutMs: 10_000}, client.GroupMeasures{Work: times(5, sec, sec, sec), HeartbeatsLate: lates(50, 0)}, nil,
+		{"no room for three heartbeats", protocol.GroupRules{HeartbeatMs: 5000, SessionTimeoutMs: 10_000}, admin.GroupMeasures{Work: times(5, sec, sec, sec), HeartbeatsLate: lates(50, 0)}, nil,
 			"--session-timeout 15s", []string{"no room for three heartbeats"}},
-		{"heartbeats too slack", protocol.GroupRules{SessionTimeoutMs: 60_000}, client.GroupMeasures{Work: times(5, sec, sec, sec), HeartbeatsLate: lates(5000, 100*msec)}, nil,
+		{"heartbeats too slack", protocol.GroupRules{SessionTimeoutMs: 60_000}, admin.GroupMeasures{Work: times(5, sec, sec, sec), HeartbeatsLate: lates(5000, 100*msec)}, nil,
 			"--session-timeout 9s", []string{"Too long: no worker was silent for more than 3.1s, and the jobs of a dead worker wait for 1m0s"}},
-		{"slack, and too few heartbeats to say so", protocol.GroupRules{SessionTimeoutMs: 60_000}, client.GroupMeasures{Work: times(5, sec, sec, sec), HeartbeatsLate: lates(500, 100*msec)}, nil, "", nil},
-		{"all notes", protocol.GroupRules{}, client.GroupMeasures{
+		{"slack, and too few heartbeats to say so", protocol.GroupRules{SessionTimeoutMs: 60_000}, admin.GroupMeasures{Work: times(5, sec, sec, sec), HeartbeatsLate: lates(500, 100*msec)}, nil, "", nil},
+		{"all notes", protocol.GroupRules{}, admin.GroupMeasures{
 			Work: times(100, sec, sec, sec), ExpiredAlive: 1, AckedLate: 2, Renewals: 50, RenewalsRefused: 5, SessionsExpired: 3, Failures: 11, DeadMade: 4,
-		}, []client.CursorInfo{{Leased: uint64(defaults.MaxInFlight), Next: 5, End: 6}, {Leased: uint64(defaults.MaxInFlight), Next: 6, End: 6}, {Leased: 1, Next: 5, End: 6}},
+		}, []protocol.CursorInfo{{Leased: uint64(defaults.MaxInFlight), Next: 5, End: 6}, {Leased: uint64(defaults.MaxInFlight), Next: 6, End: 6}, {Leased: 1, Next: 5, End: 6}},
 			"", []string{"1 lease has ended while", "2 of 100 messages were acked", "5 of 55 renewals were refused", "3 sessions have ended without heartbeats", "11 attempts have failed and 100 messages",
 				"4 messages became dead letters", "Deliveries from 1 queue have stopped"}},
 	} {
-		info := &client.GroupInfo{Name: "pay", Rules: x.rules.WithDefaults(), Cursors: x.cursors}
+		info := &protocol.ShowGroupAnswer{Name: "pay", Rules: x.rules.WithDefaults(), Cursors: x.cursors}
 		a := For(info, &x.m, Defaults)
 		if want := strings.TrimSuffix("leasemq group update pay "+x.command, "leasemq group update pay "); a.Command != want {
 			t.Errorf("%s: %q, not %q", x.name, a.Command, want)
@@ -139,8 +139,8 @@ func TestFor(t *testing.T) {
 
 // Acks tell nothing of a job that goes on. No cap is advised that would end it.
 func TestAdviceKnowsWhatIsHeld(t *testing.T) {
-	info := &client.GroupInfo{Name: "pay", Rules: protocol.GroupRules{}.WithDefaults()}
-	m := &client.GroupMeasures{Work: times(5000, min1, 18*min1, 42*min1)}
+	info := &protocol.ShowGroupAnswer{Name: "pay", Rules: protocol.GroupRules{}.WithDefaults()}
+	m := &admin.GroupMeasures{Work: times(5000, min1, 18*min1, 42*min1)}
 	o := Defaults
 	o.Held = 3 * time.Hour
 	a := For(info, m, o)
@@ -173,11 +173,11 @@ func TestAdviceIsLegal(t *testing.T) {
 		}
 		p99 := any(3 * time.Hour)
 		p999 := p99 + any(3*time.Hour)
-		m := client.GroupMeasures{
+		m := admin.GroupMeasures{
 			Work: times(uint64(rnd.IntN(3000)), p99/2, p99, p999), RenewalsUsedUp: uint64(rnd.IntN(2)),
 			HeartbeatsLate: lates(uint64(rnd.IntN(3000)), any(time.Minute)),
 		}
-		info := &client.GroupInfo{Name: "g", Rules: rules}
+		info := &protocol.ShowGroupAnswer{Name: "g", Rules: rules}
 		o := Defaults
 		o.Held = any(12 * time.Hour)
 		a := For(info, &m, o)

@@ -4,7 +4,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 const (
@@ -26,7 +27,7 @@ func TimeoutFor(interval, late time.Duration) time.Duration {
 
 // setHeartbeats recommends another session timeout if the gaps between heartbeats show that it is too short or too
 // long.
-func (a *Advice) setHeartbeats(now *client.GroupRules, m *client.GroupMeasures) {
+func (a *Advice) setHeartbeats(now *protocol.GroupRules, m *admin.GroupMeasures) {
 	interval, timeout := time.Duration(now.HeartbeatMs)*time.Millisecond, time.Duration(now.SessionTimeoutMs)*time.Millisecond
 	late := m.HeartbeatsLate.Longest
 	right := TimeoutFor(interval, late)

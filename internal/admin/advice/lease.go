@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 const (
@@ -99,6 +99,6 @@ func renewedLength(length, longest time.Duration, renewals int) time.Duration {
 	return end
 }
 
-func timesOf(m *client.GroupMeasures, o Options) Times {
+func timesOf(m *admin.GroupMeasures, o Options) Times {
 	return Times{m.Work.Quantile(0.99), m.Work.Quantile(0.999), max(m.Work.Longest, o.Held), m.HeartbeatsLate.Longest, o.Network, o.Margin}
 }

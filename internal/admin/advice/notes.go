@@ -4,11 +4,12 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // addNotes adds notes on problems that no setting fixes, and on the costs of settings.
-func (a *Advice) addNotes(info *client.GroupInfo, m *client.GroupMeasures) {
+func (a *Advice) addNotes(info *protocol.ShowGroupAnswer, m *admin.GroupMeasures) {
 	note := func(label, summary, command, format string, args ...any) {
 		a.Notes = append(a.Notes, Note{label, summary, fmt.Sprintf(format, args...), command})
 	}

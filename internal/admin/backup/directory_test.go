@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 // backedUp is a broker with more than a segment of log, and a backup of it.
@@ -95,7 +96,7 @@ func TestActionsTellHowBackupsEnded(t *testing.T) {
 	_, err := ToStream(within(t), r.Client, io.Discard, Options{})
 	must(t, err)
 	done := 0
-	for x, err := range r.Actions(within(t), client.ActionFilter{}) {
+	for x, err := range admin.Actions(within(t), r.Client, admin.ActionFilter{}) {
 		must(t, err)
 		if x.Name == "backup" && x.Error == "" {
 			done += x.Requests

@@ -9,6 +9,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/inspect"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
@@ -165,7 +166,7 @@ func endSessions(r *running) {
 		if err != nil {
 			r.t.Fatal(err)
 		}
-		if _, err := r.FenceSession(within(r.t), "g", s.ID); err != nil {
+		if _, err := admin.FenceSession(within(r.t), r.Client, "g", s.ID); err != nil {
 			r.t.Fatal(err)
 		}
 	}

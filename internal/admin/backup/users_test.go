@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 // TestUsersAreRestored: with their rights and limits.
@@ -13,11 +13,11 @@ func TestUsersAreRestored(t *testing.T) {
 	t.Setenv("LEASEMQ_USER", "root")
 	t.Setenv("LEASEMQ_PASSWORD", "secret")
 	r := start(t, t.TempDir())
-	if err := r.AddUser(within(t), "root", "secret"); err != nil {
+	if err := admin.AddUser(within(t), r.Client, "root", "secret", nil); err != nil {
 		t.Fatal(err)
 	}
-	limits := []client.UserLimit{{Number: client.LimitRequests, Value: 1000}, {Number: client.LimitTopics, Value: 3}}
-	if err := r.AddLimitedUser(within(t), "shop", "secret", limits); err != nil {
+	limits := []admin.UserLimit{{Number: admin.LimitRequests, Value: 1000}, {Number: admin.LimitTopics, Value: 3}}
+	if err := admin.AddUser(within(t), r.Client, "shop", "secret", limits); err != nil {
 		t.Fatal(err)
 	}
 	var stream bytes.Buffer
@@ -29,7 +29,7 @@ func TestUsersAreRestored(t *testing.T) {
 	if _, err := FromStream(within(t), &stream, data, nil); err != nil {
 		t.Fatal(err)
 	}
-	users, err := start(t, data).Users(within(t))
+	users, err := admin.Users(within(t), start(t, data).Client)
 	if err != nil || len(users) != 2 || len(users[0].Rights) != 1 || !slices.Equal(users[1].Limits, limits) {
 		t.Errorf("%+v, %v", users, err)
 	}

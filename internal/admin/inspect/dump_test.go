@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/admin/inspect"
 )
@@ -26,7 +27,7 @@ func TestDumpPrintsEveryRecord(t *testing.T) {
 	// Given a log with a bit of everything,
 	r := newRig(t, nil)
 	r.busy()
-	if err := r.c.DeleteTopic(t.Context(), "mail"); err != nil {
+	if err := admin.DeleteTopic(t.Context(), r.c, "mail"); err != nil {
 		t.Fatal(err)
 	}
 	r.advance(time.Second)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/admin/inspect"
 )
@@ -30,7 +31,7 @@ func TestADirectoryWithLimitsAndUsers(t *testing.T) {
 	if len(lines) < 2 || lines[0].Topic != "orders" || !strings.Contains(lines[0].Detail, "max age 1m max size 64KB") || !strings.Contains(lines[1].Detail, "queues begin") {
 		t.Fatalf("%+v", lines)
 	}
-	if err := r.c.AddUser(t.Context(), "ann", "a secret that is long"); err != nil {
+	if err := admin.AddUser(t.Context(), r.c, "ann", "a secret that is long", nil); err != nil {
 		t.Fatal(err)
 	}
 	r.snapshot()

@@ -11,11 +11,13 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/admin/inspect"
 	"github.com/leasemq/leasemq/internal/storage/indexsum"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 func TestACleanDirectoryHasNoFindings(t *testing.T) {
@@ -54,7 +56,7 @@ func TestACleanDirectoryHasNoFindings(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.send("orders", "1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11", "12", "13")
-	if err := r.c.DeleteTopic(t.Context(), "mail"); err != nil {
+	if err := admin.DeleteTopic(t.Context(), r.c, "mail"); err != nil {
 		t.Fatal(err)
 	}
 	r.send("mail", "again")
@@ -66,7 +68,7 @@ func TestACleanDirectoryHasNoFindings(t *testing.T) {
 	if _, err := r.c.SetFilter(t.Context(), "workers", "orders", client.FilterOptions{Tags: []string{"a"}}); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.c.AddUser(t.Context(), "ada", "a long password"); err != nil {
+	if err := admin.AddUser(t.Context(), r.c, "ada", "a long password", nil); err != nil {
 		t.Fatal(err)
 	}
 	r.snapshot()
@@ -445,7 +447,7 @@ func TestBesideABusyBroker(t *testing.T) {
 			r.advance(11 * time.Second)
 			r.e.Clean()
 			if i%3 == 2 {
-				if err := r.c.DeleteTopic(context.Background(), topic); err != nil {
+				if err := admin.DeleteTopic(context.Background(), r.c, topic); err != nil {
 					t.Error(err)
 				}
 			}
@@ -540,7 +542,7 @@ func TestNothingToLookAt(t *testing.T) {
 func TestGroupsThatWorkInOtherWays(t *testing.T) {
 	r := newRig(t, nil)
 	ctx := t.Context()
-	for name, rules := range map[string]client.GroupRules{"shares": {Assigned: true}, "lines": {Ordered: true}, "few": {MaxPerKey: 2, MaxKeyRate: 5}} {
+	for name, rules := range map[string]protocol.GroupRules{"shares": {Assigned: true}, "lines": {Ordered: true}, "few": {MaxPerKey: 2, MaxKeyRate: 5}} {
 		if err := plumbing.CreateGroup(ctx, r.c, name, rules); err != nil {
 			t.Fatal(err)
 		}
@@ -570,7 +572,7 @@ func TestGroupsThatWorkInOtherWays(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		offsets, err := r.c.GroupOffsets(ctx, "shares", "orders")
+		offsets, err := admin.GroupOffsets(ctx, r.c, "shares", "orders")
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -26,7 +26,7 @@ func Scan(
 			size = 1
 		}
 		page, err := peek(ctx, offset, size)
-		if e, ok := errors.AsType[*client.StatusError](err); ok && e.Status == protocol.Unreadable {
+		if e, ok := errors.AsType[*client.StatusError](err); ok && e.Status == client.StatusUnreadable {
 			if damagedBelow = max(offset, e.Detail) + 1; size == 1 {
 				offset = damagedBelow
 				unreadable++
@@ -55,7 +55,7 @@ func Scan(
 // PeekReadable is peek, but leaves out damaged messages instead of failing, and returns their number.
 func PeekReadable(ctx context.Context, peek Peek, offset uint64, size int) (page *client.Peeked, unreadable uint64, err error) {
 	page, err = peek(ctx, offset, size)
-	if e, ok := errors.AsType[*client.StatusError](err); !ok || e.Status != protocol.Unreadable || e.Reason == protocol.ReasonTemporary {
+	if e, ok := errors.AsType[*client.StatusError](err); !ok || e.Status != client.StatusUnreadable || e.Reason == client.ReasonTemporary {
 		return page, 0, err
 	}
 	if page, err = peek(ctx, math.MaxUint64, 1); err != nil { // only the bounds of the queue

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -276,7 +277,7 @@ func (s *search) openTopic(ctx context.Context, t *client.TopicInfo) (queues []q
 		if err == nil {
 			s.add(client.DelayedID{ID: m.ID, Handle: m.Delayed.Handle}, m.BornAt)
 		} else if e, ok := errors.AsType[*client.StatusError](err); !errors.Is(err, client.ErrMessageNotFound) &&
-			(!ok || e.Status != protocol.LimitExceeded) {
+			(!ok || e.Status != client.StatusLimitExceeded) {
 			return nil, err
 		}
 	}
@@ -354,32 +355,44 @@ func (s *search) readLastPage(ctx context.Context, q *queue) error {
 
 // readDelayed reads the delayed messages of a topic. Their list has only the key, so each other message is fetched.
 func (s *search) readDelayed(ctx context.Context, topic string) error {
-	for pages := s.client.DelayedPages(topic, time.Time{}); ; {
-		s.restartTimer()
-		page, err := pages.Next(ctx, protocol.MaxListDelayed)
-		if err != nil || len(page) == 0 {
+	s.restartTimer()
+	var page []*admin.DelayedInfo
+	for x, err := range admin.ListDelayed(ctx, s.client, topic, admin.DelayedQuery{}) {
+		if err != nil {
 			return err
 		}
-		for _, x := range page {
-			if slices.Contains(s.Keys, x.Key) {
-				s.add(x.ID, x.BornAt)
-			}
+		if slices.Contains(s.Keys, x.Key) {
+			s.add(x.ID, x.BornAt)
 		}
-		for _, x := range page {
-			if err := s.checkStop(); err != nil {
+		// A search that is stopped early still has the matches of the keys, which cost no further request.
+		if page = append(page, x); len(page) == protocol.MaxListDelayed {
+			if err := s.fetchDelayed(ctx, topic, page); err != nil {
 				return err
 			}
-			m, err := s.client.PeekDelayed(ctx, topic, x.ID)
-			if errors.Is(err, client.ErrNotPending) || errors.Is(err, client.ErrAlreadyDelivered) {
-				continue
-			} else if err != nil {
-				return err
-			}
-			if s.Read++; s.matches(m) {
-				s.add(x.ID, x.BornAt)
-			}
+			page = page[:0]
+			s.restartTimer()
 		}
 	}
+	return s.fetchDelayed(ctx, topic, page)
+}
+
+// fetchDelayed reads the listed messages, and adds those that match.
+func (s *search) fetchDelayed(ctx context.Context, topic string, list []*admin.DelayedInfo) error {
+	for _, x := range list {
+		if err := s.checkStop(); err != nil {
+			return err
+		}
+		m, err := s.client.PeekDelayed(ctx, topic, x.ID)
+		if errors.Is(err, client.ErrNotPending) || errors.Is(err, client.ErrAlreadyDelivered) {
+			continue
+		} else if err != nil {
+			return err
+		}
+		if s.Read++; s.matches(m) {
+			s.add(x.ID, x.BornAt)
+		}
+	}
+	return nil
 }
 
 // readKept reads the dead letters and open jobs of a subscription. Retention keeps these when it deletes the older part

@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/config/configfile"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -77,9 +78,9 @@ func (e *exporter) writeTopics(ctx context.Context) error {
 }
 
 func (e *exporter) writeGroups(ctx context.Context) error {
-	var groups []client.GroupSummary
+	var groups []admin.GroupSummary
 	err := e.within(ctx, func(ctx context.Context) (err error) {
-		groups, err = e.Client.ListGroups(ctx)
+		groups, err = admin.ListGroups(ctx, e.Client)
 		return err
 	})
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/state/access"
 	"github.com/leasemq/leasemq/internal/state/sites"
@@ -374,7 +375,7 @@ func (p *planner) planUsers(ctx context.Context, wanted []user) error {
 	if err != nil {
 		return err
 	}
-	users := map[string]client.User{}
+	users := map[string]admin.User{}
 	for _, u := range list {
 		users[u.Name] = u
 	}
@@ -402,7 +403,7 @@ func (p *planner) planUsers(ctx context.Context, wanted []user) error {
 		if administers(have.Rights) && !administers(u.rights) {
 			demotedAt = u.line
 		}
-		users[u.name] = client.User{Rights: u.rights}
+		users[u.name] = admin.User{Rights: u.rights}
 		p.planUser(u, have)
 	}
 	for _, u := range users {
@@ -416,16 +417,16 @@ func (p *planner) planUsers(ctx context.Context, wanted []user) error {
 	return nil
 }
 
-func (p *planner) planUser(u user, have client.User) {
+func (p *planner) planUser(u user, have admin.User) {
 	limitsBefore, limitsAfter := limitFields(have.Limits), limitFields(slices.Concat(have.Limits, u.limits))
 	rightsBefore, rightsAfter := field{"rights", rightsText(have.Rights)}, field{"rights", rightsText(u.rights)}
 	c := Change{Action: update, Kind: "user", Name: u.name}
 	c.run = func(ctx context.Context) (err error) {
 		if !slices.Equal(limitsBefore, limitsAfter) {
-			err = p.client.SetLimits(ctx, u.name, u.limits...)
+			err = admin.SetLimits(ctx, p.client, u.name, u.limits...)
 		}
 		if err == nil && rightsBefore != rightsAfter {
-			err = p.client.SetRights(ctx, u.name, u.rights...)
+			err = admin.SetRights(ctx, p.client, u.name, u.rights...)
 		}
 		return err
 	}

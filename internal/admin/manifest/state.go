@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
@@ -46,7 +47,7 @@ func (b Broker) readTopics(ctx context.Context) (map[string]topicState, error) {
 func (b Broker) readGroup(ctx context.Context, name string) (rules protocol.GroupRules, topics []string, err error) {
 	err = b.within(ctx, func(ctx context.Context) (err error) {
 		if rules, err = clienthook.Of(b.Client).GroupRules(ctx, name); err == nil {
-			topics, err = b.Client.Subscriptions(ctx, name)
+			topics, err = admin.Subscriptions(ctx, b.Client, name)
 		}
 		return err
 	})
@@ -56,9 +57,9 @@ func (b Broker) readGroup(ctx context.Context, name string) (rules protocol.Grou
 	return rules, topics, err
 }
 
-func (b Broker) readUsers(ctx context.Context) (users []client.User, err error) {
+func (b Broker) readUsers(ctx context.Context) (users []admin.User, err error) {
 	err = b.within(ctx, func(ctx context.Context) (err error) {
-		users, err = b.Client.Users(ctx)
+		users, err = admin.Users(ctx, b.Client)
 		return err
 	})
 	if err != nil {

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/text/timetext"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 // Status is a message and its state in each group.
@@ -124,14 +124,14 @@ func storedOf(ctx context.Context, c *client.Client, m *client.MessageStatus) (_
 	if err == nil && len(found.Messages) == 1 && found.Messages[0].ID == m.ID {
 		return found.Messages[0], ""
 	}
-	if refusal, ok := errors.AsType[*client.StatusError](err); ok && refusal.Status == protocol.Unreadable {
+	if refusal, ok := errors.AsType[*client.StatusError](err); ok && refusal.Status == client.StatusUnreadable {
 		unreadable = refusal.Message
 	}
 	for _, g := range m.Groups {
 		if g.State != client.JobDead {
 			continue
 		}
-		if letter, _, err := c.ShowDead(ctx, g.Group, m.ID); err == nil {
+		if letter, _, err := admin.ShowDead(ctx, c, g.Group, m.ID); err == nil {
 			return letter.Message, ""
 		}
 	}

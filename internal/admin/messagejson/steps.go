@@ -6,7 +6,6 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/text/timetext"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 // Step is a step of a job, one of its children, or a signal.
@@ -62,9 +61,9 @@ func stepOf(s *client.Step) Step {
 		EndedAt: s.EndedAt.UTC(), KeepOpen: s.KeepOpen, Unread: s.Unread, Uncaught: s.Uncaught,
 	}
 	switch s.Kind {
-	case protocol.StepWait:
+	case client.StepWait:
 		x.Key, x.Signal = "", s.SignalName()
-	case protocol.StepRun:
+	case client.StepRun:
 		x.Key, x.ErrorType = "", s.Key
 	}
 	if s.ID != (client.MessageID{}) {

@@ -72,7 +72,7 @@ func (c *Change) Apply(ctx context.Context) (changed []string, err error) {
 	for _, s := range lacking {
 		changed = append(changed, s.name)
 		err := c.set(ctx, s, request)
-		if refusal, ok := errors.AsType[*client.StatusError](err); ok && refusal.Status == protocol.Invalid && !request.Force {
+		if refusal, ok := errors.AsType[*client.StatusError](err); ok && refusal.Status == client.StatusInvalid && !request.Force {
 			risks = append(risks, fmt.Sprintf("shard %s: %s; pause the sends with keys until that is over", s.name, refusal.Message))
 		} else if err != nil {
 			return nil, fmt.Errorf("shard %s: %w; nothing was changed", s.name, err)

@@ -3,7 +3,7 @@ package summary
 import (
 	"time"
 
-	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -15,7 +15,7 @@ const (
 )
 
 // MemberProblems names what is wrong with a node of a cluster. The result is never nil.
-func MemberProblems(m client.Member) []string {
+func MemberProblems(m admin.Member) []string {
 	problems := []string{}
 	for _, x := range []struct {
 		has  bool

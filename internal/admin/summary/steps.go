@@ -13,7 +13,6 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 // Step is a step of a job or a signal, with the children that it has sent.
@@ -46,11 +45,11 @@ func StepsOf(ctx context.Context, c *client.Client, m *client.MessageStatus, job
 func NestSteps(stored []client.Step) (list []Step) {
 	gathers := map[string]int{}
 	for _, x := range stored {
-		if i, ok := gathers[x.Name]; ok && x.Kind == protocol.StepChild {
+		if i, ok := gathers[x.Name]; ok && x.Kind == client.StepChild {
 			list[i].Children = append(list[i].Children, x)
 			continue
 		}
-		if x.Kind == protocol.StepGather {
+		if x.Kind == client.StepGather {
 			gathers[x.Name] = len(list)
 		}
 		list = append(list, Step{Step: x})
@@ -64,9 +63,9 @@ func NestSteps(stored []client.Step) (list []Step) {
 // Urgency orders children by their need for an operator: those that have failed come first, and the done ones last.
 func Urgency(child *client.Step) int {
 	switch child.State {
-	case protocol.StepDone, protocol.StepExpired:
+	case client.StepDone, client.StepExpired:
 		return 2
-	case protocol.StepOpen, protocol.StepCancelled:
+	case client.StepOpen, client.StepCancelled:
 		return 1
 	}
 	return 0
@@ -74,7 +73,7 @@ func Urgency(child *client.Step) int {
 
 // Awaited returns the step that the job waits for, or nil.
 func (s *Steps) Awaited() *Step {
-	if i := slices.IndexFunc(s.List, func(x Step) bool { return x.Awaited && x.State == protocol.StepOpen }); i >= 0 {
+	if i := slices.IndexFunc(s.List, func(x Step) bool { return x.Awaited && x.State == client.StepOpen }); i >= 0 {
 		return &s.List[i]
 	}
 	return nil
@@ -83,9 +82,9 @@ func (s *Steps) Awaited() *Step {
 // WaitsFor completes the sentence "The job waits for", for a step of a kind. For a wait, name is that of its signal.
 func WaitsFor(kind client.StepKind, name string) string {
 	switch kind {
-	case protocol.StepSleep:
+	case client.StepSleep:
 		return fmt.Sprintf("the end of the sleep %q", name)
-	case protocol.StepWait:
+	case client.StepWait:
 		return fmt.Sprintf("the signal %q", name)
 	}
 	return fmt.Sprintf("the children of %q", name)
@@ -94,20 +93,20 @@ func WaitsFor(kind client.StepKind, name string) string {
 // StepStateName returns the name that people see for the state of a step. A child has the name of its ending.
 func StepStateName(s *client.Step) string {
 	switch {
-	case s.State == protocol.StepLost, s.State == protocol.StepExpired:
-	case s.Kind == protocol.StepSend:
+	case s.State == client.StepLost, s.State == client.StepExpired:
+	case s.Kind == client.StepSend:
 		return "sent"
-	case s.Kind == protocol.StepRewind:
+	case s.Kind == client.StepRewind:
 		return "retried from here"
 	case s.Unread:
 		return "unread"
-	case s.Uncaught && s.Kind == protocol.StepWait && s.State == protocol.StepDone:
+	case s.Uncaught && s.Kind == client.StepWait && s.State == client.StepDone:
 		return "mistyped signal"
-	case s.Uncaught && s.State != protocol.StepTimedOut:
+	case s.Uncaught && s.State != client.StepTimedOut:
 		return "failed"
-	case s.State == protocol.StepFailed && s.Ending != "":
+	case s.State == client.StepFailed && s.Ending != "":
 		return string(s.Ending)
-	case s.State == protocol.StepClosed: // the parent has gone on, so the failure is final
+	case s.State == client.StepClosed: // the parent has gone on, so the failure is final
 		return cmp.Or(string(s.Ending), "failed") + ", handled"
 	}
 	return strings.ReplaceAll(s.State.String(), "_", " ")
@@ -116,7 +115,7 @@ func StepStateName(s *client.Step) string {
 // StepTook returns how long a step has taken, or 0 if it is open or the time is unknown.
 func StepTook(s *client.Step) time.Duration {
 	switch {
-	case s.Kind == protocol.StepRun, s.Kind == protocol.StepChild && s.State == protocol.StepDone:
+	case s.Kind == client.StepRun, s.Kind == client.StepChild && s.State == client.StepDone:
 		return s.Duration
 	case s.AddedAt.IsZero() || s.EndedAt.IsZero():
 		return 0

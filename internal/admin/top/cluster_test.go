@@ -5,13 +5,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 func TestClusterLine(t *testing.T) {
 	const follower = protocol.RoleFollower
-	for want, b := range map[string]client.Member{
+	for want, b := range map[string]admin.Member{
 		"leader a, lag 4ms, commit 1.8ms, leader changes 2\n": {Role: follower, Lag: 4 * time.Millisecond},
 		"leader a, lag 1m0s, commit":                          {Role: protocol.RoleLearner, Lag: time.Minute},
 		"leader a; b: unreachable\n":                          {Lag: time.Minute},
@@ -20,8 +20,8 @@ func TestClusterLine(t *testing.T) {
 	} {
 		b.Name = "b"
 		var w Work
-		w.Take(&Look{Cluster: &client.ClusterStatus{
-			Members:       []client.Member{{Name: "a", Role: protocol.RoleLeader}, b},
+		w.Take(&Look{Cluster: &admin.ClusterStatus{
+			Members:       []admin.Member{{Name: "a", Role: protocol.RoleLeader}, b},
 			LeaderChanges: 2, CommitTime: 1800 * time.Microsecond,
 		}})
 		var out strings.Builder

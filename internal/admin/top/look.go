@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 )
@@ -37,7 +38,7 @@ const (
 type Question struct {
 	Group string // empty for all groups
 	List  List   // which list of Group to fetch
-	Order client.LeaseOrder
+	Order admin.LeaseOrder
 }
 
 // Look is a sample of the broker's state: the result of one poll.
@@ -47,17 +48,17 @@ type Look struct {
 	Stats map[string]uint64 // the broker's metrics by name
 	// Backlog has a row for each topic and each group that reads it. If Group is set, it has only that group's rows.
 	Backlog []client.Backlog
-	Groups  []client.GroupSummary // all groups; nil if Group is set
+	Groups  []admin.GroupSummary  // all groups; nil if Group is set
 	Stalled map[string]int        // stalled consumers by group; nil if Group is set
 	Unread  []summary.UnreadTopic // nil if Group is set
-	Cluster *client.ClusterStatus // nil for a single broker
+	Cluster *admin.ClusterStatus  // nil for a single broker
 	// FailedAttempts are those of all groups, by name.
 	FailedAttempts map[string]client.FailedAttempts
 	// FailingTasks are the tasks that fail often, of Group or of all groups, the worst first.
 	FailingTasks []client.TaskInfo
 
 	// These are fetched only if Group is set.
-	Leases   []*client.Lease // with very many leases, only the first ones in Order
+	Leases   []*admin.Lease // with very many leases, only the first ones in Order
 	Sessions []*client.SessionStatus
 	Failures []*summary.Kind
 	Failed   uint64 // the number of dead letters that Failures covers
@@ -76,7 +77,7 @@ const (
 // Ask polls the broker once.
 func Ask(ctx context.Context, c *client.Client, q Question) (*Look, error) {
 	l := &Look{Question: q, Stats: map[string]uint64{}}
-	stats, err := c.Stats(ctx)
+	stats, err := admin.Stats(ctx, c)
 	if err != nil {
 		return nil, err
 	}
@@ -85,7 +86,7 @@ func Ask(ctx context.Context, c *client.Client, q Question) (*Look, error) {
 	}
 	l.At = time.Now()
 	if _, isNode := l.Stats["cluster_term"]; isNode {
-		if l.Cluster, err = c.Cluster(ctx); err != nil {
+		if l.Cluster, err = admin.Cluster(ctx, c); err != nil {
 			return nil, err
 		}
 	}
@@ -99,7 +100,7 @@ func Ask(ctx context.Context, c *client.Client, q Question) (*Look, error) {
 		return nil, err
 	}
 	if q.Group == "" {
-		if l.Groups, err = c.ListGroups(ctx); err == nil {
+		if l.Groups, err = admin.ListGroups(ctx, c); err == nil {
 			l.Stalled, err = plumbing.StalledConsumers(ctx, c)
 		}
 		if err == nil {
@@ -126,11 +127,11 @@ func Ask(ctx context.Context, c *client.Client, q Question) (*Look, error) {
 }
 
 func (l *Look) askLeases(ctx context.Context, c *client.Client) error {
-	query := client.LeaseQuery{Max: allLeases}
+	query := admin.LeaseQuery{Max: allLeases}
 	if sum := summary.ByGroup(l.Backlog)[l.Group]; sum != nil && sum.Leased > allLeases {
-		query = client.LeaseQuery{Max: firstLeases, Sort: l.Order}
+		query = admin.LeaseQuery{Max: firstLeases, Sort: l.Order}
 	}
-	for x, err := range c.Leases(ctx, l.Group, query) {
+	for x, err := range admin.Leases(ctx, c, l.Group, query) {
 		if err != nil {
 			return err
 		}

@@ -9,6 +9,7 @@ import (
 	"charm.land/lipgloss/v2"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/text/plaintext"
 )
@@ -32,7 +33,7 @@ func (g *Group) failing() bool {
 }
 
 type (
-	lease   = *client.Lease
+	lease   = *admin.Lease
 	session = *client.SessionStatus
 	kind    = *summary.Kind // a kind of error
 )

@@ -16,6 +16,7 @@ import (
 	tea "charm.land/bubbletea/v2"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 var update = flag.Bool("update", false, "write the screens in testdata anew")
@@ -149,11 +150,11 @@ func TestKeys(t *testing.T) {
 
 		v.press("home", "enter")
 		v.says("[1 leases 3]")
-		if q := v.questions[len(v.questions)-1]; q != (Question{Group: "billing", Order: client.LeasesByHeld}) {
+		if q := v.questions[len(v.questions)-1]; q != (Question{Group: "billing", Order: admin.LeasesByHeld}) {
 			t.Errorf("%+v", q)
 		}
 		v.press("s")
-		if q := v.questions[len(v.questions)-1]; q.Order != client.LeasesByRemaining {
+		if q := v.questions[len(v.questions)-1]; q.Order != admin.LeasesByRemaining {
 			t.Errorf("%+v", q)
 		}
 		v.press("2")
@@ -180,7 +181,7 @@ func TestKeys(t *testing.T) {
 // failed attempt.
 func TestWhoIsStuckIn80Cells(t *testing.T) {
 	const id = "ZBTPFMCQZ7Q56CSIVRJKBKSNQK" // as the client makes them
-	x := &client.Lease{
+	x := &admin.Lease{
 		Topic: "orders", ConsumerID: id, Held: 41 * time.Minute, Left: 78 * time.Minute, Attempt: 2,
 		Progress: "asking the bank for the balance", ProgressAge: 190 * time.Second, LastEnd: client.AttemptFailed, LastError: "no route to host",
 	}

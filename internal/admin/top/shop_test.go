@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/summary"
 )
 
@@ -29,7 +30,7 @@ func shop(_ context.Context, q Question) (*Look, error) {
 	if q.Group == "" {
 		look.Backlog = rows
 		look.Stalled = map[string]int{"billing": 1}
-		look.Groups = []client.GroupSummary{{Name: "archive"}, {Name: "billing", Sessions: 3}, {Name: "idle"}, {Name: "mail", Sessions: 1}}
+		look.Groups = []admin.GroupSummary{{Name: "archive"}, {Name: "billing", Sessions: 3}, {Name: "idle"}, {Name: "mail", Sessions: 1}}
 		return look, nil
 	}
 	for _, x := range rows {
@@ -53,7 +54,7 @@ func shop(_ context.Context, q Question) (*Look, error) {
 		return id
 	}
 	if q.List == Leases {
-		look.Leases = []*client.Lease{
+		look.Leases = []*admin.Lease{
 			{ID: id(1), Topic: "orders", Key: "order-4711", SessionID: 7687991459840000002, ConsumerID: "worker-2", ClientInfo: "billing at shop-2, process 4711, leasemq-go v1.4.0", Held: 41*time.Minute + 20*time.Second, Left: 78*time.Minute + 40*time.Second, Attempt: 2, Failures: 1, LastEnd: client.AttemptFailed, LastError: "no route to host: the payment provider at 10.0.0.7 did not answer within 30 s, and neither did its other address"},
 			{ID: id(2), Topic: "orders", Key: "order\x1b[31m-1", ConsumerID: "worker-1", Held: 3 * time.Second, Left: 27 * time.Second, Attempt: 1, Progress: "page 3\x1b[H of 7", ProgressAge: time.Second, LastEnd: client.AttemptUnknown},
 			{ID: id(3), Topic: "orders", Key: "order-2", ConsumerID: "worker-1", Held: 0, Left: 30 * time.Second, Attempt: 3, LastEnd: client.AttemptExpired},

@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/text/plaintext"
 )
 
@@ -103,6 +103,6 @@ func counted(n int, what string) string {
 }
 
 // leaseOrders maps the titles of sortable columns to the broker's sort orders.
-var leaseOrders = map[string]client.LeaseOrder{
-	"LEASED FOR": client.LeasesByHeld, "LEFT": client.LeasesByRemaining, "ATTEMPT": client.LeasesByAttempt,
+var leaseOrders = map[string]admin.LeaseOrder{
+	"LEASED FOR": admin.LeasesByHeld, "LEFT": admin.LeasesByRemaining, "ATTEMPT": admin.LeasesByAttempt,
 }

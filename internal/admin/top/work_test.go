@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 func TestRates(t *testing.T) {
@@ -13,7 +14,7 @@ func TestRates(t *testing.T) {
 	at := time.Date(2026, 12, 24, 12, 0, 0, 0, time.UTC)
 	look := func(after time.Duration, epoch, sent uint64, rows ...client.Backlog) {
 		at = at.Add(after)
-		l := &Look{At: at, Stats: map[string]uint64{"epoch": epoch, "messages_sent": sent}, Backlog: rows, Groups: []client.GroupSummary{{Name: "g"}, {Name: "h"}}}
+		l := &Look{At: at, Stats: map[string]uint64{"epoch": epoch, "messages_sent": sent}, Backlog: rows, Groups: []admin.GroupSummary{{Name: "g"}, {Name: "h"}}}
 		w.Take(l)
 	}
 	row := func(topic, group string, sent, settled uint64) client.Backlog {
@@ -82,7 +83,7 @@ func TestFailedRateCountsAttemptsNotDeadLetters(t *testing.T) {
 	for s := range uint64(2) {
 		w.Take(&Look{
 			At: time.Unix(int64(s), 0), Stats: map[string]uint64{"dead_letters_made": 0},
-			Backlog: []client.Backlog{{Topic: "t", Group: "g"}}, Groups: []client.GroupSummary{{Name: "g"}},
+			Backlog: []client.Backlog{{Topic: "t", Group: "g"}}, Groups: []admin.GroupSummary{{Name: "g"}},
 			FailedAttempts: map[string]client.FailedAttempts{"g": {Total: 600 * s}},
 		})
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 func TestAnsweredSequencesAreForgottenByEveryLeader(t *testing.T) {
@@ -17,9 +18,9 @@ func TestAnsweredSequencesAreForgottenByEveryLeader(t *testing.T) {
 				_, err := producer.SendBatch(s.ctx, topic, slices.Repeat([]*client.Message{{}}, 100))
 				must(t, err)
 			}
-			stats, err := s.Stats(s.ctx)
+			stats, err := admin.Stats(s.ctx, s.Client)
 			must(t, err)
-			return stats[slices.IndexFunc(stats, func(x client.Stat) bool { return x.Name == "producer_sequences" })].Value
+			return stats[slices.IndexFunc(stats, func(x admin.Stat) bool { return x.Name == "producer_sequences" })].Value
 		}
 		if n := sendAndCount(); n >= 200 {
 			t.Errorf("%d sequences are remembered", n)

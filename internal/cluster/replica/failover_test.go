@@ -13,6 +13,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -35,14 +36,14 @@ func TestUsersSurviveAFailOver(t *testing.T) {
 				Dialer: s.connect, Login: client.LoginAs(user, password), Logger: slog.New(slog.DiscardHandler),
 			})
 		}
-		must(t, s.AddUser(s.ctx, "root", "first password"))
+		must(t, admin.AddUser(s.ctx, s.Client, "root", "first password", nil))
 		root, err := logIn("root", "first password")
 		must(t, err)
 		defer root.Close()
-		must(t, root.AddUser(s.ctx, "reader", "old password"))
-		must(t, root.SetPassword(s.ctx, "reader", "new password"))
+		must(t, admin.AddUser(s.ctx, root, "reader", "old password", nil))
+		must(t, admin.SetPassword(s.ctx, root, "reader", "new password"))
 		s.failOvers(func() {
-			if users, err := root.Users(s.ctx); err != nil || len(users) != 2 {
+			if users, err := admin.Users(s.ctx, root); err != nil || len(users) != 2 {
 				t.Fatalf("the users are %v, with the error %v", users, err)
 			}
 			if cl, err := logIn("reader", "old password"); err == nil {
@@ -52,7 +53,7 @@ func TestUsersSurviveAFailOver(t *testing.T) {
 			reader, err := logIn("reader", "new password")
 			must(t, err)
 			defer reader.Close()
-			if err := reader.PurgeTopic(s.ctx, topic); !errors.Is(err, client.ErrNotAllowed) {
+			if err := admin.PurgeTopic(s.ctx, reader, topic); !errors.Is(err, client.ErrNotAllowed) {
 				t.Fatalf("a user without rights gets %v", err)
 			}
 		})
@@ -65,7 +66,7 @@ func TestDeadLettersSurviveAFailOver(t *testing.T) {
 		session := s.register(s.Client)
 		must(t, session.Reject(s.ctx, s.pop(session)[0], "no such account"))
 		s.failOvers(func() {
-			_, history, err := s.ShowDead(s.ctx, "g", s.firstID())
+			_, history, err := admin.ShowDead(s.ctx, s.Client, "g", s.firstID())
 			must(t, err)
 			if got := s.pop(s.register(s.Client)); len(got) > 0 || !strings.Contains(fmt.Sprintf("%+v", history), "no such account") {
 				t.Fatalf("the group got %v, and the dead letter has the history %+v", got, history)

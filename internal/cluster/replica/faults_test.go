@@ -12,6 +12,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -193,7 +194,7 @@ func TestGrantThatWaitsForItsCommitTellsTheTimeThatIsLeft(t *testing.T) {
 		second, err := session.Pop(s.ctx, client.PopOptions{Topic: topic, Invisible: 30 * time.Second, Await: 30 * time.Second})
 		must(t, err)
 		var left time.Duration
-		for lease, err := range s.Leases(s.ctx, "prompt", client.LeaseQuery{}) {
+		for lease, err := range admin.Leases(s.ctx, s.Client, "prompt", admin.LeaseQuery{}) {
 			must(t, err)
 			left = lease.Left
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/codec"
 )
 
@@ -22,7 +23,7 @@ var archiveLogin = client.LoginAs("root", archivePassword)
 
 // addUsersOfVersion10 adds the first user, as whom the story continues.
 func (s *story) addUsersOfVersion10() {
-	must(s.t, s.AddUser(s.ctx, "root", archivePassword))
+	must(s.t, admin.AddUser(s.ctx, s.Client, "root", archivePassword, nil))
 	s.login = archiveLogin
 	s.Client = s.dial(s.connect)
 	s.producer = s.Producer(client.ProducerOptions{Compression: client.CompressNone})
@@ -32,9 +33,9 @@ func (s *story) addUsersOfVersion10() {
 // of writeVersion9 gets its duration and worker from the format alone.
 func (s *story) writeVersion10(prefix string) {
 	t, name := s.t, prefix+"missed"
-	right, err := client.ParseRight("cancel topic:" + name)
+	right, err := admin.ParseRight("cancel topic:" + name)
 	must(t, err)
-	must(t, s.AddUser(s.ctx, name, archivePassword, right))
+	must(t, admin.AddUser(s.ctx, s.Client, name, archivePassword, nil, right))
 
 	s.createJobs(name, client.TopicOptions{}, client.GroupOptions{}, &client.Message{UniqueKey: "key", StartWithin: time.Second})
 	_, err = s.Wait(s.ctx, client.JobRef{Topic: name, UniqueKey: "key"})
@@ -44,11 +45,11 @@ func (s *story) writeVersion10(prefix string) {
 // wantVersion10 checks what writeVersion10 has left.
 func (s *story) wantVersion10(prefix string) {
 	t, name := s.t, prefix+"missed"
-	users, err := s.Users(s.ctx)
-	if err != nil || !slices.ContainsFunc(users, func(u client.User) bool { return fmt.Sprint(u.Rights) == "[cancel topic:"+name+"]" }) {
+	users, err := admin.Users(s.ctx, s.Client)
+	if err != nil || !slices.ContainsFunc(users, func(u admin.User) bool { return fmt.Sprint(u.Rights) == "[cancel topic:"+name+"]" }) {
 		t.Errorf("no user may cancel in %s: %+v, %v", name, users, err)
 	}
-	if dead, err := s.CountDead(s.ctx, name, name); err != nil || dead != 1 {
+	if dead, err := admin.CountDead(s.ctx, s.Client, name, name); err != nil || dead != 1 {
 		t.Errorf("the group %s has %d dead letters, want 1: %v", name, dead, err)
 	}
 	if end, err := s.Wait(s.ctx, client.JobRef{Topic: prefix + "done", UniqueKey: "key"}); err != nil || end.ConsumerID == "" {

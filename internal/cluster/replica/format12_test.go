@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
@@ -36,7 +37,7 @@ func (s *story) writeVersion12(prefix string) {
 	}
 	s.ack(session, batch.Deliveries[1:])
 	_, err = session.ChangeInvisible(s.ctx, []client.Change{{Delivery: batch.Deliveries[0], Cause: client.CauseReject}})
-	must(t, cmp.Or(err, s.RetryFromStep(s.ctx, client.JobRef{ID: batch.Deliveries[0].ID}, "last"), session.Close(s.ctx)))
+	must(t, cmp.Or(err, admin.RetryFromStep(s.ctx, s.Client, client.JobRef{ID: batch.Deliveries[0].ID}, "last"), session.Close(s.ctx)))
 }
 
 func TestDirectoriesOfVersion12(t *testing.T) {

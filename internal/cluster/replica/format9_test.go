@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/storage/snapshot"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
@@ -161,7 +162,7 @@ func (s *story) writeVersion9(prefix string) {
 	schedule := client.Schedule{Name: prefix + "paused", Cron: "0 9 * * mon#1", Message: client.Message{Topic: name}}
 	_, err = s.PutSchedule(s.ctx, schedule, client.PutScheduleOptions{})
 	must(t, err)
-	_, err = s.PauseSchedule(s.ctx, schedule.Name)
+	_, err = admin.PauseSchedule(s.ctx, s.Client, schedule.Name)
 	must(t, err)
 }
 
@@ -177,7 +178,7 @@ func (s *story) wantVersion9(prefix string) {
 
 	s.failJob(prefix + "retried") // its start deadline does not apply to a retried dead letter
 	for name, want := range map[string]uint64{prefix + "late": 1, prefix + "retried": 0} {
-		if dead, err := s.CountDead(s.ctx, name, name); err != nil || dead != want {
+		if dead, err := admin.CountDead(s.ctx, s.Client, name, name); err != nil || dead != want {
 			t.Errorf("the group %s has %d dead letters, want %d: %v", name, dead, want, err)
 		}
 	}

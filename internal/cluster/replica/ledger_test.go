@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 // The groups of a load all read its topic.
@@ -231,9 +232,9 @@ func (l *load) administer(ctx context.Context) {
 	for ; ctx.Err() == nil; time.Sleep(rnd.upTo(time.Second)) {
 		switch name := fmt.Sprint("other", rnd.intN(2)); rnd.intN(8) {
 		case 0:
-			_ = l.admin.DeleteTopic(ctx, name)
+			_ = admin.DeleteTopic(ctx, l.admin, name)
 		case 1:
-			_ = l.admin.PurgeTopic(ctx, name)
+			_ = admin.PurgeTopic(ctx, l.admin, name)
 		case 2:
 			_ = l.admin.UpdateTopicWith(ctx, name, client.TopicOptions{Queues: 1 + rnd.intN(12)})
 		default:

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 // outcomes is the part of a simulation in which handlers hang and jobs are cancelled. It has its own topic and group.
@@ -162,7 +163,7 @@ func (o *outcomes) logOpenJobs() {
 	t := o.c.t
 	rows, err := o.admin.Backlog(t.Context(), client.BacklogFilter{Topic: outcomesName})
 	t.Logf("backlog: %+v, error: %v", rows, err)
-	for x, err := range o.admin.Leases(t.Context(), outcomesName, client.LeaseQuery{}) {
+	for x, err := range admin.Leases(t.Context(), o.admin, outcomesName, admin.LeaseQuery{}) {
 		must(t, err)
 		o.locked(func() { t.Logf("lease of epoch %d: %+v, handled: %v", x.Token>>32, x, o.returned[x.ID]) })
 	}

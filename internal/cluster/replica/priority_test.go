@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 const (
@@ -118,12 +119,12 @@ func (f *failedReads) mayHaveHiddenJobs(ctx context.Context, c *cluster, cl *cli
 		f.logRead = len(text)
 		return false
 	}
-	stats, err := cl.Stats(ctx)
+	stats, err := admin.Stats(ctx, cl)
 	if err != nil {
 		return true
 	}
 	f.logRead = len(text)
-	nowMs := stats[slices.IndexFunc(stats, func(s client.Stat) bool { return s.Name == "lease_clock_ms" })].Value
+	nowMs := stats[slices.IndexFunc(stats, func(s admin.Stat) bool { return s.Name == "lease_clock_ms" })].Value
 	if reported {
 		f.endMs = nowMs + 15_000
 	} else if nowMs >= f.endMs {

@@ -58,7 +58,7 @@ func (s *story) replaceThroughKills(delay time.Duration) (last string) {
 				if err != nil || sent.Duplicate {
 					s.t.Errorf("%s: %+v", body, sent)
 				}
-				_, position := sent.ID.Birth()
+				_, position := codec.MessageID(sent.ID).Birth()
 				results <- stored{body, position}
 			}
 		})

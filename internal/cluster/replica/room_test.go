@@ -9,6 +9,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -104,7 +105,7 @@ func TestAcksAndPurgeSucceedWhenGrantsHaveFilledTheFollowers(t *testing.T) {
 				t.Errorf("%s is not ready: %s", x.name, problem)
 			}
 		}
-		must(t, s.PurgeTopic(s.ctx, topic))
+		must(t, admin.PurgeTopic(s.ctx, s.Client, topic))
 		s.awaitSendsAreAccepted()
 		if s.leader() != s.first || s.terms.Load() != 1 {
 			t.Error("the leader has changed")
@@ -149,7 +150,7 @@ func TestFullFollowerFreesItself(t *testing.T) {
 				if count += s.sendBacklog(); retentionBytes > 0 {
 					s.drain(count)
 				} else {
-					must(t, s.PurgeTopic(s.ctx, topic))
+					must(t, admin.PurgeTopic(s.ctx, s.Client, topic))
 				}
 				s.wantEqualNodes()
 				s.first.kill()
@@ -167,7 +168,7 @@ func TestFullFollowerWithAFullBufferFreesItself(t *testing.T) {
 		for range 30 {
 			s.sendIfRoom(topic, 25)
 		}
-		must(t, s.PurgeTopic(s.ctx, topic))
+		must(t, admin.PurgeTopic(s.ctx, s.Client, topic))
 		s.wantEqualNodes()
 	})
 }
@@ -177,7 +178,7 @@ func TestNewLeaderDeletesTheSegmentsThatItsPredecessorRetired(t *testing.T) {
 	t.Parallel()
 	tell(t, rareSnapshots, func(t *testing.T, s *story) {
 		s.sendBacklog()
-		must(t, s.PurgeTopic(s.ctx, topic))
+		must(t, admin.PurgeTopic(s.ctx, s.Client, topic))
 		e, _ := s.first.serving()
 		s.eventually("the leader deletes a segment", time.Minute, func() bool { return e.Log().First() > mmaplog.FirstPosition })
 		next := s.others(s.first)[0]
@@ -197,7 +198,7 @@ func TestPurgeFreesFullDisksAfterTheLeaderHasChanged(t *testing.T) {
 		_, err := s.producer.Send(s.ctx, &client.Message{Topic: "other"})
 		must(t, err)
 		s.sendBacklog()
-		must(t, s.PurgeTopic(s.ctx, topic))
+		must(t, admin.PurgeTopic(s.ctx, s.Client, topic))
 		s.leadWith(s.others(s.first)[0])
 		for _, x := range s.nodes {
 			x.fillUp()
@@ -220,7 +221,7 @@ func TestFollowerReplacesAMissingSnapshotToDeleteSegments(t *testing.T) {
 		x.takeSnapshot()
 		must(t, x.disk.Remove(older))
 		e, _ := x.serving()
-		must(t, s.PurgeTopic(s.ctx, topic))
+		must(t, admin.PurgeTopic(s.ctx, s.Client, topic))
 		s.eventually("the follower deletes a segment", time.Minute, func() bool { return e.Log().First() > mmaplog.FirstPosition })
 	})
 }
@@ -376,7 +377,7 @@ func TestPurgeFreesTheDisksThatWorkersHaveFilled(t *testing.T) {
 					}
 					s.ack(session, jobs)
 				})
-				must(t, s.PurgeTopic(s.ctx, topic))
+				must(t, admin.PurgeTopic(s.ctx, s.Client, topic))
 				s.leadWith(s.others(s.leader())[0])
 				s.awaitSendsAreAccepted()
 				s.drain(1)

@@ -5,29 +5,30 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 func TestPausedScheduleSurvivesAPowerLoss(t *testing.T) {
 	t.Parallel()
 	tell(t, nil, func(t *testing.T, s *story) {
-		ctx, admin := t.Context(), s.dial(s.connect)
+		ctx, operator := t.Context(), s.dial(s.connect)
 		put := func(cron string) error {
 			x := client.Schedule{Name: "s", Cron: cron, Zone: "singapore", Message: client.Message{Topic: tickTopic}}
-			_, err := admin.PutSchedule(ctx, x, client.PutScheduleOptions{Create: true})
+			_, err := operator.PutSchedule(ctx, x, client.PutScheduleOptions{Create: true})
 			return err
 		}
 		must(t, put("*/60 9 * * Monday"))
-		_, err := admin.RunSchedule(ctx, "s")
+		_, err := admin.RunSchedule(ctx, operator, "s")
 		must(t, err)
 		must(t, put("0 9 * * mon#1"))
-		_, err = admin.PauseSchedule(ctx, "s")
+		_, err = admin.PauseSchedule(ctx, operator, "s")
 		must(t, err)
 		must(t, put("* * * * *"))
 		s.fill(300) // the nodes take snapshots
 		s.losePower(s.nodes...)
 		s.heal()
 		time.Sleep(2 * time.Minute)
-		list, err := admin.Schedules(ctx, tickTopic)
+		list, err := operator.Schedules(ctx, tickTopic)
 		if must(t, err); !list[0].Paused || list[0].Sent != 0 {
 			t.Errorf("after a power loss the schedule is %+v", list[0])
 		}

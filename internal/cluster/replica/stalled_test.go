@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 // A consumer gets a job only when its lease is committed, so the job cannot make progress before then.
@@ -43,7 +44,7 @@ func TestLeaseThatWaitsForItsCommitIsNotReleasedAsStalled(t *testing.T) {
 		time.Sleep(time.Second)
 
 		// A large entry that reaches no follower holds back the lease that is granted when the pause ends.
-		must(t, s.PauseGroup(s.ctx, "watched", time.Second))
+		must(t, admin.PauseGroup(s.ctx, s.Client, "watched", time.Second))
 		s.send("busy")
 		s.net.loseLargeFrames()
 		time.AfterFunc(9*time.Second, s.heal)
@@ -94,7 +95,7 @@ func (c *cluster) stallUnderShortLeases(nodes []*node, length time.Duration) {
 		})
 	}
 	time.Sleep(500 * time.Millisecond)
-	must(c.t, cl.PauseGroup(ctx, name, 400*time.Millisecond)) // the job is committed before the stall, and granted in it
+	must(c.t, admin.PauseGroup(ctx, cl, name, 400*time.Millisecond)) // the job is committed before the stall, and granted in it
 	_, err := cl.Producer(client.ProducerOptions{}).Send(ctx, &client.Message{Topic: name})
 	must(c.t, err)
 	for _, x := range nodes {
@@ -111,5 +112,5 @@ func (c *cluster) stallUnderShortLeases(nodes []*node, length time.Duration) {
 	}
 	stop()
 	working.Wait()
-	must(c.t, cl.DeleteTopic(c.t.Context(), name))
+	must(c.t, admin.DeleteTopic(c.t.Context(), cl, name))
 }

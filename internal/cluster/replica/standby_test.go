@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -26,8 +27,8 @@ func TestNewLeaderKeepsPurgedLogForAStandby(t *testing.T) {
 		first := log.First()
 
 		s.fill(500)
-		must(t, s.PurgeTopic(s.ctx, "filler"))
-		must(t, s.PurgeTopic(s.ctx, topic))
+		must(t, admin.PurgeTopic(s.ctx, s.Client, "filler"))
+		must(t, admin.PurgeTopic(s.ctx, s.Client, topic))
 		time.Sleep(2 * time.Minute) // a deletion needs two snapshots, which are ten seconds apart
 		if log.First() != first {
 			t.Errorf("the log that the standby lacks was deleted up to %d", log.First())

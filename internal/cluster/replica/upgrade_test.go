@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
@@ -186,13 +187,13 @@ func TestJobsWithoutAGroupAreKeptDuringAnUpgrade(t *testing.T) {
 		noteBroadcast := func() error {
 			return clienthook.Of(s.Client).Call(s.ctx, protocol.OpNoteBroadcast, nil, &protocol.NameRequest{Name: job.Topic}, nil)
 		}
-		if refusal, ok := errors.AsType[*client.StatusError](noteBroadcast()); !ok || refusal.Status != protocol.Unsupported {
+		if refusal, ok := errors.AsType[*client.StatusError](noteBroadcast()); !ok || refusal.Status != client.StatusUnsupported {
 			t.Errorf("the note of a broadcast gets %v", refusal)
 		}
 		s.fill(600)
 		s.eventually("the job is copied", time.Minute, func() bool {
-			stats, _ := s.Stats(s.ctx)
-			return slices.ContainsFunc(stats, func(x client.Stat) bool { return x.Name == "messages_copied_forward" && x.Value > 0 })
+			stats, _ := admin.Stats(s.ctx, s.Client)
+			return slices.ContainsFunc(stats, func(x admin.Stat) bool { return x.Name == "messages_copied_forward" && x.Value > 0 })
 		})
 		s.wantFormat(previousFormat)
 

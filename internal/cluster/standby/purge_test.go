@@ -9,6 +9,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -16,7 +17,7 @@ import (
 func (s *site) sendAndPurge() {
 	s.t.Helper()
 	s.send(400)
-	must(s.t, s.PurgeTopic(s.t.Context(), "t"))
+	must(s.t, admin.PurgeTopic(s.t.Context(), s.Client, "t"))
 }
 
 func (s *site) hasDeletedLog() bool { return s.engine.Log().First() > 4*testSegmentBytes }
@@ -119,7 +120,7 @@ func TestBurstAfterAPurgeIsNotRefusedForAnAbsentStandby(t *testing.T) {
 				}
 				source.enlargeState()
 				source.send(2000)
-				must(t, source.PurgeTopic(t.Context(), "t"))
+				must(t, admin.PurgeTopic(t.Context(), source.Client, "t"))
 				time.Sleep(time.Minute)
 				for range 50 {
 					source.send(100)
@@ -151,9 +152,9 @@ func TestLimitOfATopicCausesNoSnapshotsWhileAStandbyIsAbsent(t *testing.T) {
 
 func (s *site) snapshotsTaken() uint64 {
 	s.t.Helper()
-	stats, err := s.Stats(s.t.Context())
+	stats, err := admin.Stats(s.t.Context(), s.Client)
 	must(s.t, err)
-	return stats[slices.IndexFunc(stats, func(x client.Stat) bool { return x.Name == "snapshots_taken" })].Value
+	return stats[slices.IndexFunc(stats, func(x admin.Stat) bool { return x.Name == "snapshots_taken" })].Value
 }
 
 // enlargeState makes the snapshots large, with queues that hold no message.

@@ -224,7 +224,7 @@ var errGarbled = errors.New("the source's answer has an invalid record")
 // mayPass reports whether err comes from a link or a source that may recover.
 func mayPass(err error) bool {
 	if refused, ok := errors.AsType[*client.StatusError](err); ok {
-		return !slices.Contains([]protocol.Status{protocol.Invalid, protocol.Unsupported, protocol.NotAllowed}, refused.Status)
+		return !slices.Contains([]client.Status{client.StatusInvalid, client.StatusUnsupported, client.StatusNotAllowed}, refused.Status)
 	}
 	return slices.ContainsFunc([]error{
 		client.ErrConnectionLost, client.ErrNotConnected, client.ErrDraining, context.DeadlineExceeded, errGarbled,
@@ -257,7 +257,7 @@ func (s *Standby) ask(ctx context.Context, c *client.Client, r *protocol.FollowL
 	err := roundTrip(ctx, c, protocol.OpFollowLog, r, a)
 	refused, _ := errors.AsType[*client.StatusError](err)
 	switch {
-	case refused != nil && refused.Status == protocol.Invalid:
+	case refused != nil && refused.Status == client.StatusInvalid:
 		return nil, fmt.Errorf("%w, because %s. %s", errRefused, refused.Message, startAgain)
 	case err != nil:
 		return nil, err

@@ -113,7 +113,7 @@ func isTemporary(err error) bool {
 // BrokerStatus returns the broker's status in err, or OK if err has none.
 func BrokerStatus(err error) protocol.Status {
 	if e, ok := errors.AsType[*client.StatusError](err); ok {
-		return e.Status
+		return protocol.Status(e.Status)
 	}
 	return protocol.OK
 }

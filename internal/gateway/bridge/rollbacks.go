@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/protocol"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 // A checker that finds no row answers with a rollback, although the local transaction may still be running. Such a
@@ -111,27 +111,25 @@ func (u *Upstream) completeRollbacks(topic string) error {
 	if err != nil {
 		return err
 	}
-	pages := conn.DelayedPages(topic, time.Now().Add(markedDelay-checkWindow-markTolerance))
-	for {
-		page, err := pages.Next(ctx, protocol.MaxListDelayed)
-		if err != nil || len(page) == 0 {
+	query := admin.DelayedQuery{From: time.Now().Add(markedDelay - checkWindow - markTolerance)}
+	for pending, err := range admin.ListDelayed(ctx, conn.Client, topic, query) {
+		if err != nil {
 			return err
 		}
-		for _, pending := range page {
-			if pending.Calendar || !hasRollbackMark(pending.BornAt, pending.Due) {
-				continue
-			}
-			if time.Since(pending.BornAt) < rollbackAge {
-				u.WatchTransactions(topic)
-				continue
-			}
-			m, err := conn.readTransaction(ctx, topic, pending.ID)
-			if m != nil {
-				err = conn.Producer.Recall(ctx, topic, pending.ID)
-			}
-			if err != nil && !errors.Is(err, client.ErrNotPending) {
-				return err
-			}
+		if pending.Calendar || !hasRollbackMark(pending.BornAt, pending.Due) {
+			continue
+		}
+		if time.Since(pending.BornAt) < rollbackAge {
+			u.WatchTransactions(topic)
+			continue
+		}
+		m, err := conn.readTransaction(ctx, topic, pending.ID)
+		if m != nil {
+			err = conn.Producer.Recall(ctx, topic, pending.ID)
+		}
+		if err != nil && !errors.Is(err, client.ErrNotPending) {
+			return err
 		}
 	}
+	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -30,7 +31,7 @@ func (u *Upstream) RequireChecks(ctx context.Context, conn *Connection, topic st
 	if _, ok := u.checkable.Load(topic); ok {
 		return nil
 	}
-	_, _, err := conn.ListDelayed(ctx, topic, time.Now().Add(TransactionDelay), 1)
+	_, err := admin.CountDelayed(ctx, conn.Client, topic)
 	switch {
 	case err == nil:
 		u.checkable.Store(topic, true)
@@ -209,30 +210,30 @@ func (k *transactionChecker) checkTopic(ctx context.Context, topic UserTopic, pr
 		return err
 	}
 	interval := k.b.Options.TransactionCheck
-	pages := conn.DelayedPages(topic.Name, time.Now().Add(TransactionDelay-checkWindow))
-	for len(producers) > 0 {
-		page, err := pages.Next(ctx, protocol.MaxListDelayed)
-		if err != nil || len(page) == 0 {
+	if len(producers) == 0 {
+		return nil
+	}
+	query := admin.DelayedQuery{From: time.Now().Add(TransactionDelay - checkWindow)}
+	for pending, err := range admin.ListDelayed(ctx, conn.Client, topic.Name, query) {
+		if err != nil || len(producers) == 0 {
 			return err
 		}
-		for _, pending := range page {
-			if pending.Calendar { // a transaction has no calendar time
-				continue
-			}
-			topic.Upstream.WatchTransactions(topic.Name)
-			key, age := checkKey{topic.Upstream, pending.ID}, time.Since(pending.BornAt)
-			if hasRollbackMark(pending.BornAt, pending.Due) || age < interval || len(producers) == 0 {
-				continue
-			}
-			state := k.previous[key]
-			if !time.Now().Before(state.due) {
-				if producers, err = k.ask(ctx, conn, topic.Name, pending.ID, producers, &state); err != nil {
-					return err
-				}
-				state.due = time.Now().Add(max(interval, age/10))
-			}
-			k.next[key] = state
+		if pending.Calendar { // a transaction has no calendar time
+			continue
 		}
+		topic.Upstream.WatchTransactions(topic.Name)
+		key, age := checkKey{topic.Upstream, pending.ID}, time.Since(pending.BornAt)
+		if hasRollbackMark(pending.BornAt, pending.Due) || age < interval {
+			continue
+		}
+		state := k.previous[key]
+		if !time.Now().Before(state.due) {
+			if producers, err = k.ask(ctx, conn, topic.Name, pending.ID, producers, &state); err != nil {
+				return err
+			}
+			state.due = time.Now().Add(max(interval, age/10))
+		}
+		k.next[key] = state
 	}
 	return nil
 }

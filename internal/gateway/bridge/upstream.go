@@ -26,7 +26,7 @@ const (
 // NewGroup has the rules of the groups that the gateway creates: RocketMQ's retries, and its unlimited renewals.
 var NewGroup = client.GroupOptions{
 	MaxRenewals: client.UnlimitedRenewals, SessionTimeout: groupSessionTimeout,
-	MaxFailures: 17, BackOff: protocol.BackOffLevels,
+	MaxFailures: 17, BackOff: client.BackOffLevels,
 }
 
 // Upstream is the gateway's access to the broker as one user.
@@ -54,7 +54,7 @@ type Connection struct {
 }
 
 type cachedRules struct {
-	rules  client.GroupRules
+	rules  protocol.GroupRules
 	readAt time.Time
 }
 
@@ -117,12 +117,12 @@ func (u *Upstream) close() {
 }
 
 // Rules returns the rules of a group, and creates the group if it is missing and Options.Create is set.
-func (u *Upstream) Rules(ctx context.Context, group string) (*client.GroupRules, error) {
+func (u *Upstream) Rules(ctx context.Context, group string) (*protocol.GroupRules, error) {
 	return u.readRules(ctx, group, false)
 }
 
 // OrderedRules is Rules for a consumer that depends on the order. It creates an ordered group, and refuses any other.
-func (u *Upstream) OrderedRules(ctx context.Context, group string) (*client.GroupRules, error) {
+func (u *Upstream) OrderedRules(ctx context.Context, group string) (*protocol.GroupRules, error) {
 	rules, err := u.readRules(ctx, group, true)
 	if err == nil && !rules.Ordered {
 		return nil, Refuse(BadGroup, "the listener is orderly, but the group does not keep the order; "+
@@ -131,7 +131,7 @@ func (u *Upstream) OrderedRules(ctx context.Context, group string) (*client.Grou
 	return rules, err
 }
 
-func (u *Upstream) readRules(ctx context.Context, group string, createOrdered bool) (*client.GroupRules, error) {
+func (u *Upstream) readRules(ctx context.Context, group string, createOrdered bool) (*protocol.GroupRules, error) {
 	cached, known := u.groups.Load(group)
 	if known && time.Since(cached.(*cachedRules).readAt) < rulesTTL {
 		return &cached.(*cachedRules).rules, nil
@@ -161,14 +161,14 @@ func (u *Upstream) readRules(ctx context.Context, group string, createOrdered bo
 }
 
 // LastRules returns the rules that were read last, or nil.
-func (u *Upstream) LastRules(group string) *client.GroupRules {
+func (u *Upstream) LastRules(group string) *protocol.GroupRules {
 	if cached, known := u.groups.Load(group); known {
 		return &cached.(*cachedRules).rules
 	}
 	return nil
 }
 
-func (u *Upstream) warnAboutRules(group string, r *client.GroupRules) {
+func (u *Upstream) warnAboutRules(group string, r *protocol.GroupRules) {
 	if r.MaxRenewals != protocol.UnlimitedRenewals {
 		u.b.Log.Warn("the group limits renewals, which RocketMQ clients do not expect", "group", group,
 			"fix", "leasemq group update "+group+" --max-renewals -1")
@@ -196,7 +196,7 @@ func (u *Upstream) WarnAboutPriorities(topic string) {
 }
 
 // LongestLease returns the longest lease that a pop may ask for.
-func LongestLease(rules *client.GroupRules) time.Duration {
+func LongestLease(rules *protocol.GroupRules) time.Duration {
 	if rules.MaxTotalMs > 0 {
 		return min(Milliseconds(rules.MaxInvisibleMs), Milliseconds(rules.MaxTotalMs))
 	}

@@ -241,7 +241,7 @@ func (p broadcastPull) peek(ctx context.Context, offset uint64) (*client.Peeked,
 	for most := min(p.maxJobs, protocol.MaxPeekMessages); ; most = 1 {
 		peeked, err := p.upstream.Connected().Peek(ctx, p.key.topic, p.queue, offset, most)
 		e, refused := errors.AsType[*client.StatusError](err)
-		if !refused || e.Status != protocol.Unreadable || e.Reason == protocol.ReasonTemporary {
+		if !refused || e.Status != client.StatusUnreadable || e.Reason == client.ReasonTemporary {
 			return peeked, err
 		}
 		if most == 1 {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/gateway/bridge"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // DefaultDelayLevels is the default of RocketMQ's setting messageDelayLevel.
@@ -47,7 +48,7 @@ func (g *Gateway) delayOfLevel(level int64) time.Duration {
 }
 
 // retryDelay is delayOfLevel for a failed job. The broker would refuse a delay above the group's longest lease.
-func (g *Gateway) retryDelay(level int64, group string, rules *client.GroupRules) time.Duration {
+func (g *Gateway) retryDelay(level int64, group string, rules *protocol.GroupRules) time.Duration {
 	delay, longest := g.delayOfLevel(level), bridge.Milliseconds(rules.MaxInvisibleMs)
 	if delay > longest {
 		g.Log.Warn("the delay level of a retry exceeds the group's --max-invisible, so the retry comes earlier",

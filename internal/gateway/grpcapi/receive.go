@@ -155,7 +155,7 @@ func (r *receiver) waitOf(request *wire.ReceiveRequest) time.Duration {
 }
 
 // popOnce adds the messages of one pop to the reply, and reports whether another pop is worthwhile.
-func (r *receiver) popOnce(ctx context.Context, s *client.Session, rules *client.GroupRules,
+func (r *receiver) popOnce(ctx context.Context, s *client.Session, rules *protocol.GroupRules,
 	until time.Time) (more bool, err error) {
 	began := time.Now()
 	r.pop.Await = min(max(until.Sub(began), 0), PopWait)
@@ -178,7 +178,7 @@ func (r *receiver) popOnce(ctx context.Context, s *client.Session, rules *client
 	return r.pop.Await == PopWait && r.poppedAt.Sub(began) > PopWait/2, nil
 }
 
-func (r *receiver) chooseLease(request *wire.ReceiveRequest, rules *client.GroupRules) error {
+func (r *receiver) chooseLease(request *wire.ReceiveRequest, rules *protocol.GroupRules) error {
 	longest := bridge.LongestLease(rules)
 	if r.lease = request.Lease.AsDuration(); request.Push {
 		r.lease = longest // the end of the session ends it if the consumer dies
@@ -196,7 +196,7 @@ func (r *receiver) chooseLease(request *wire.ReceiveRequest, rules *client.Group
 }
 
 // accept adds a delivery to the reply, or returns why it must become a dead letter.
-func (r *receiver) accept(d *client.Delivery, rules *client.GroupRules) error {
+func (r *receiver) accept(d *client.Delivery, rules *protocol.GroupRules) error {
 	if limit := maxAttempts(rules); d.Attempt > limit {
 		return fmt.Errorf("delivered %d times without an ack", limit)
 	}
@@ -215,7 +215,7 @@ func (r *receiver) accept(d *client.Delivery, rules *client.GroupRules) error {
 }
 
 // maxAttempts returns the limit on deliveries of a message. RocketMQ counts every delivery, however it ended.
-func maxAttempts(rules *client.GroupRules) int {
+func maxAttempts(rules *protocol.GroupRules) int {
 	if rules.MaxFailures == 0 || rules.MaxFailures == math.MaxUint8 {
 		return math.MaxInt32
 	}

@@ -129,7 +129,7 @@ func (g *Gateway) changeLease(ctx context.Context, c caller, name *wire.Name, h 
 		for try := range tries {
 			x.Receipt, x.Ordinal = h.receipt, h.ordinal+try
 			results, err := s.ChangeInvisible(ctx, []client.Change{x})
-			if e, ok := errors.AsType[*client.StatusError](err); ok && e.Reason == protocol.ReasonOrdinal {
+			if e, ok := errors.AsType[*client.StatusError](err); ok && e.Reason == client.ReasonOrdinal {
 				continue
 			}
 			if err != nil {

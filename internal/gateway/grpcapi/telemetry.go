@@ -13,7 +13,6 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/gateway/bridge"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
 	"github.com/leasemq/leasemq/lease"
@@ -171,7 +170,7 @@ func (t *telemetryStream) answer(theirs *wire.Settings) error {
 
 // join ties the stream to the session of its consumer, and returns the group's rules. Clients show no error of this
 // stream to their users. So if the group cannot be read, the client starts with defaults, and its receives say why.
-func (t *telemetryStream) join(settings *wire.Settings_Consumer) *client.GroupRules {
+func (t *telemetryStream) join(settings *wire.Settings_Consumer) *protocol.GroupRules {
 	if group, err := groupName(settings.Group); err == nil && (t.group == "" || t.group == group) {
 		t.group = group
 		x := t.g.consumers.acquire(t.caller, group, t.id)
@@ -184,13 +183,13 @@ func (t *telemetryStream) join(settings *wire.Settings_Consumer) *client.GroupRu
 			return rules
 		}
 	}
-	return &client.GroupRules{MaxFailures: uint8(bridge.NewGroup.MaxFailures), BackOff: bridge.NewGroup.BackOff}
+	return &protocol.GroupRules{MaxFailures: uint8(bridge.NewGroup.MaxFailures), BackOff: protocol.BackOff(bridge.NewGroup.BackOff)}
 }
 
 // consumerRetries describes the group's back-off. The broker applies it, so it matters only to a push consumer that
 // has started in its FIFO mode, with another server. The Python client reads only steps, and the Node.js client only
 // the exponential form.
-func consumerRetries(rules *client.GroupRules, language string) *wire.Retries {
+func consumerRetries(rules *protocol.GroupRules, language string) *wire.Retries {
 	jitter := rand.New(rand.NewPCG(rand.Uint64(), 0))
 	waits := make([]*durationpb.Duration, backOffSteps)
 	for i := range waits {

@@ -17,7 +17,7 @@ import (
 func PrepareStop(ctx context.Context, c *client.Client, d time.Duration) error {
 	ms := d.Milliseconds()
 	if ms < 0 || ms > math.MaxUint32 || ms == 0 && d > 0 {
-		return &client.StatusError{Op: protocol.OpPrepareStop, Status: protocol.Invalid,
+		return &client.StatusError{Op: client.Op(protocol.OpPrepareStop), Status: client.StatusInvalid,
 			Message: fmt.Sprintf("invalid time %v: must be 1 ms to 49 days", d)}
 	}
 	return clienthook.Of(c).Call(ctx, protocol.OpPrepareStop, nil, &protocol.PrepareStopRequest{ForMs: uint32(ms)}, nil)

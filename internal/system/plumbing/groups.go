@@ -12,16 +12,26 @@ import (
 
 // CreateGroup creates a group. Zero fields of rules get their defaults. Client.CreateGroupWith does the same with durations
 // instead of milliseconds.
-func CreateGroup(ctx context.Context, c *client.Client, name string, rules client.GroupRules) error {
+func CreateGroup(ctx context.Context, c *client.Client, name string, rules protocol.GroupRules) error {
 	request := protocol.GroupRequest{Name: name, Rules: rules}
 	return clienthook.Of(c).Call(ctx, protocol.OpCreateGroup, request.Validate(), &request, nil)
 }
 
 // UpdateGroup changes the rules of a group. Zero fields of rules are left unchanged. Client.UpdateGroupWith does the same with
 // durations instead of milliseconds.
-func UpdateGroup(ctx context.Context, c *client.Client, name string, rules client.GroupRules) error {
+func UpdateGroup(ctx context.Context, c *client.Client, name string, rules protocol.GroupRules) error {
 	request := protocol.GroupRequest{Name: name, Rules: rules}
 	return clienthook.Of(c).Call(ctx, protocol.OpUpdateGroup, request.Validate(), &request, nil)
+}
+
+// ShowGroup is like Client.ShowGroup, for programs that treat all rules alike by the table protocol.Rules.
+func ShowGroup(ctx context.Context, c *client.Client, name string) (*protocol.ShowGroupAnswer, error) {
+	answer := new(protocol.ShowGroupAnswer)
+	err := clienthook.Of(c).Call(ctx, protocol.OpShowGroup, protocol.CheckName("group", name), &protocol.NameRequest{Name: name}, answer)
+	if err != nil {
+		return nil, err
+	}
+	return answer, nil
 }
 
 // GroupDemand returns how many handlers a group could keep busy now, like the metric leasemq_group_demand.

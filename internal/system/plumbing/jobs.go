@@ -16,12 +16,12 @@ import (
 func CheckWait(ctx context.Context, c *client.Client, topic, group string) error {
 	// The broker checks the rights and the group before it searches for the message. No message has this id, because
 	// records are aligned.
-	_, err := clienthook.Of(c).PollJob(ctx, client.JobRef{Topic: topic, Group: group, ID: codec.NewMessageID(1, 1<<52-1)}, 0)
+	_, err := clienthook.Of(c).PollJob(ctx, client.JobRef{Topic: topic, Group: group, ID: client.MessageID(codec.NewMessageID(1, 1<<52-1))}, 0)
 	switch missingTopic := errors.Is(err, client.ErrTopicNotFound); {
 	case missingTopic && group != "":
 		g, err := c.ShowGroup(ctx, group)
 		if err == nil && g.Rules.Assigned {
-			err = &client.StatusError{Op: protocol.OpWait, Status: protocol.GroupModeConflict,
+			err = &client.StatusError{Op: client.Op(protocol.OpWait), Status: client.StatusGroupModeConflict,
 				Message: "the group " + group + " has assigned queues, so its jobs cannot be waited for"}
 		}
 		return err

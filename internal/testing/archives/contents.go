@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
@@ -79,7 +80,7 @@ type description struct {
 
 func describe(t *testing.T, c *client.Client) []string {
 	d := &description{t: t, ctx: t.Context(), c: c}
-	users, err := c.Users(d.ctx)
+	users, err := admin.Users(d.ctx, c)
 	must(t, err)
 	for _, u := range users {
 		d.add("user %s: rights %v, limits %v", u.Name, u.Rights, u.Limits)
@@ -95,7 +96,7 @@ func describe(t *testing.T, c *client.Client) []string {
 		d.addMessages(topic)
 		d.addDelayed(topic.Name)
 	}
-	groups, err := c.ListGroups(d.ctx)
+	groups, err := admin.ListGroups(d.ctx, c)
 	must(t, err)
 	for _, g := range groups {
 		d.addGroup(g.Name)
@@ -164,9 +165,8 @@ func (d *description) addUniqueKey(topic, key string) {
 }
 
 func (d *description) addDelayed(topic string) {
-	list, _, err := d.c.ListDelayed(d.ctx, topic, time.Time{}, 100)
-	must(d.t, err)
-	for _, x := range list {
+	for x, err := range admin.ListDelayed(d.ctx, d.c, topic, admin.DelayedQuery{}) {
+		must(d.t, err)
 		m, err := d.c.PeekDelayed(d.ctx, topic, x.ID)
 		must(d.t, err)
 		d.add("topic %s: delayed %q, due in %v", topic, d.body(m), roughly(time.Until(x.Due)))
@@ -179,7 +179,7 @@ func (d *description) addGroup(name string) {
 	must(d.t, err)
 	d.add("group %s: lease %d ms, limits %d/%d/%d, per key %d, rate %d, ordered %t, fair %t, paused %t",
 		name, r.InvisibleMs, r.MaxFailures, r.MaxExpiries, r.MaxSessionLosses, r.MaxPerKey, r.MaxRate, r.Ordered, r.Fair, r.PauseMs > 0)
-	for x, err := range d.c.Leases(d.ctx, name, client.LeaseQuery{}) {
+	for x, err := range admin.Leases(d.ctx, d.c, name, admin.LeaseQuery{}) {
 		must(d.t, err)
 		d.add("group %s: leased %s/%d/%d to %s, attempt %d, token %d, for %v",
 			name, x.Topic, x.Queue, x.Offset, x.ConsumerID, x.Attempt, x.Token, roughly(x.Left))
@@ -209,7 +209,7 @@ func (d *description) addGroup(name string) {
 func (d *description) addSubscription(b client.Backlog) {
 	d.add("group %s: in %s %d open, %d leased, %d dead, %d finished", b.Group, b.Topic, b.Open, b.Leased, b.Dead, b.Settled)
 	if b.Assigned {
-		offsets, err := d.c.GroupOffsets(d.ctx, b.Group, b.Topic)
+		offsets, err := admin.GroupOffsets(d.ctx, d.c, b.Group, b.Topic)
 		must(d.t, err)
 		for _, q := range offsets.Queues {
 			d.add("group %s: committed %s/%d/%d, owner %d", b.Group, b.Topic, q.Queue, q.Committed, q.Owner)

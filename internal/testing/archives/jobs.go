@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 // WantJobsToContinue fails unless the users, unique keys, leases, retries and dead letters of an archive named
@@ -29,13 +30,13 @@ func (a Archive) WantJobsToContinue(t *testing.T, dialer func(context.Context, s
 		if r, err := shop.Producer(client.ProducerOptions{}).Send(ctx, &client.Message{Topic: name, UniqueKey: "key"}); err != nil || !r.Duplicate {
 			t.Errorf("a send of the unique key to %s gives %+v, %v, want a duplicate", name, r, err)
 		}
-		if err := shop.PurgeTopic(ctx, name); !errors.Is(err, client.ErrNotAllowed) {
+		if err := admin.PurgeTopic(ctx, shop, name); !errors.Is(err, client.ErrNotAllowed) {
 			t.Errorf("a purge of %s by a user who may only send gives %v", name, err)
 		}
 
-		for x, err := range root.Leases(ctx, name, client.LeaseQuery{}) {
+		for x, err := range admin.Leases(ctx, root, name, admin.LeaseQuery{}) {
 			must(t, err)
-			_, err = root.ReleaseLease(ctx, name, x.ID, x.Token)
+			_, err = admin.ReleaseLease(ctx, root, name, x.ID, x.Token)
 			must(t, err)
 		}
 		_, err = root.RetryNow(ctx, name, client.RetryQuery{}, client.BulkOptions{})

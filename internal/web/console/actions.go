@@ -8,14 +8,15 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 func pause(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
-	return struct{}{}, broker.PauseGroup(ctx, q.Get("group"), 0)
+	return struct{}{}, admin.PauseGroup(ctx, broker, q.Get("group"), 0)
 }
 
 func resume(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
-	return struct{}{}, broker.ResumeGroup(ctx, q.Get("group"))
+	return struct{}{}, admin.ResumeGroup(ctx, broker, q.Get("group"))
 }
 
 // release ends a lease, so that other consumers can get the message.
@@ -24,7 +25,7 @@ func release(ctx context.Context, broker *client.Client, q url.Values) (any, err
 	if err != nil {
 		return nil, err
 	}
-	x, err := broker.ReleaseLease(ctx, q.Get("group"), id, token)
+	x, err := admin.ReleaseLease(ctx, broker, q.Get("group"), id, token)
 	return changedLease(x, err)
 }
 
@@ -38,7 +39,7 @@ func extend(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 	if err != nil {
 		return nil, badRequest{err}
 	}
-	x, err := broker.ExtendLease(ctx, q.Get("group"), id, token, time.Duration(seconds)*time.Second, false)
+	x, err := admin.ExtendLease(ctx, broker, q.Get("group"), id, token, time.Duration(seconds)*time.Second, false)
 	return changedLease(x, err)
 }
 
@@ -52,7 +53,7 @@ func leaseOf(q url.Values) (id client.MessageID, token uint64, err error) {
 	return id, token, nil
 }
 
-func changedLease(x *client.ChangedLease, err error) (any, error) {
+func changedLease(x *admin.ChangedLease, err error) (any, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +66,7 @@ func fence(ctx context.Context, broker *client.Client, q url.Values) (any, error
 	if err != nil {
 		return nil, badRequest{err}
 	}
-	x, err := broker.FenceSession(ctx, q.Get("group"), session)
+	x, err := admin.FenceSession(ctx, broker, q.Get("group"), session)
 	if err != nil {
 		return nil, err
 	}

@@ -6,6 +6,8 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/summary"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 type keyRow struct {
@@ -25,7 +27,7 @@ type backlogRow struct {
 const shownBacklogs = 10
 
 // largestBacklogs returns the keys of a fair group that have the most jobs to start, or nil for another group.
-func largestBacklogs(ctx context.Context, broker *client.Client, group *client.GroupInfo) ([]backlogRow, error) {
+func largestBacklogs(ctx context.Context, broker *client.Client, group *protocol.ShowGroupAnswer) ([]backlogRow, error) {
 	if !group.Rules.Fair {
 		return nil, nil
 	}
@@ -45,7 +47,7 @@ func blocked(ctx context.Context, broker *client.Client, group string, q url.Val
 	if err != nil {
 		return nil, err
 	}
-	info, err := broker.ShowGroup(ctx, group)
+	info, err := plumbing.ShowGroup(ctx, broker, group)
 	if err != nil {
 		return nil, err
 	}

@@ -5,6 +5,7 @@ import (
 	"net/url"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/summary"
 )
 
@@ -24,7 +25,7 @@ type nodeRow struct {
 
 // cluster lists the nodes as the leader sees them. A single broker has none.
 func cluster(ctx context.Context, broker *client.Client, _ url.Values) (any, error) {
-	s, err := broker.Cluster(ctx)
+	s, err := admin.Cluster(ctx, broker)
 	if err != nil {
 		return nil, err
 	}

@@ -36,6 +36,7 @@ import (
 
 	"github.com/leasemq/leasemq"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/internal/web/uplot"
@@ -172,8 +173,8 @@ var actions = map[string]answerer{
 	"send": send, "create-topic": createTopic, "create-group": createGroup,
 	"release": release, "extend": extend, "fence": fence, "cancel": cancel, "recall": recall, "reschedule": reschedule,
 	"create-schedule": createSchedule, "delete-schedule": deleteSchedule, "run-schedule": runSchedule,
-	"pause-schedule":  changeSchedule((*client.Client).PauseSchedule),
-	"resume-schedule": changeSchedule((*client.Client).ResumeSchedule),
+	"pause-schedule":  changeSchedule(admin.PauseSchedule),
+	"resume-schedule": changeSchedule(admin.ResumeSchedule),
 }
 
 // Close ends the connections to the broker.
@@ -318,7 +319,7 @@ func refuse(w http.ResponseWriter, err error) {
 	case errors.As(err, &bad), errors.Is(err, client.ErrInvalid):
 		code = http.StatusBadRequest
 	case errors.Is(err, client.ErrGroupNotFound), errors.Is(err, client.ErrTopicNotFound), errors.Is(err, client.ErrMessageNotFound),
-		errors.Is(err, client.ErrScheduleNotFound), errors.Is(err, client.ErrStepNotFound):
+		errors.Is(err, client.ErrScheduleNotFound), errors.Is(err, admin.ErrStepNotFound):
 		code = http.StatusNotFound
 	case errors.Is(err, client.ErrNotLeased), errors.Is(err, client.ErrRenewLimit), errors.Is(err, client.ErrAlreadyDelivered), errors.Is(err, client.ErrNotPending),
 		errors.Is(err, client.ErrNotRetrying), errors.Is(err, client.ErrNotDead), errors.Is(err, summary.ErrResetChanged):

@@ -12,11 +12,11 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/internal/web/console/consoletest"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 func TestMain(m *testing.M) {
@@ -100,8 +100,8 @@ func TestLeaseIsReleasedAndSessionFenced(t *testing.T) {
 		t.Error("the ack of a released lease counted")
 	}
 	w.Act("release", which, http.StatusConflict, nil)
-	for x, err := range w.Client.Actions(ctx, client.ActionFilter{Max: 1}) {
-		if err != nil || x.Name != "lease release" || x.Status != protocol.NotLeased || x.ClientInfo != "console, browser at 127.0.0.1" {
+	for x, err := range admin.Actions(ctx, w.Client, admin.ActionFilter{Max: 1}) {
+		if err != nil || x.Name != "lease release" || x.Status != client.StatusNotLeased || x.ClientInfo != "console, browser at 127.0.0.1" {
 			t.Errorf("who did it: %+v, %v", x, err)
 		}
 	}

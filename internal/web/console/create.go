@@ -185,7 +185,7 @@ func createTopic(ctx context.Context, broker *client.Client, q url.Values) (any,
 // createGroup creates a group and binds it to a topic, if the form names one.
 func createGroup(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 	name, topic := strings.TrimSpace(q.Get("name")), strings.TrimSpace(q.Get("topic"))
-	var rules client.GroupRules
+	var rules protocol.GroupRules
 	for _, x := range settableRules() {
 		if err := readRule(x, q, &rules); err != nil {
 			return nil, err
@@ -205,7 +205,7 @@ func createGroup(ctx context.Context, broker *client.Client, q url.Values) (any,
 	return map[string]string{"name": name}, nil
 }
 
-func readRule(x *protocol.Rule, q url.Values, rules *client.GroupRules) error {
+func readRule(x *protocol.Rule, q url.Values, rules *protocol.GroupRules) error {
 	text := strings.TrimSpace(q.Get(x.Flag))
 	if x.Unlimited != 0 && slices.Contains([]string{"no limit", "forever", "-1", "latest"}, text) {
 		x.Set(rules, x.Unlimited)

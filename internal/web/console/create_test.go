@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -62,8 +62,8 @@ func TestRefusedFormsChangeNothing(t *testing.T) {
 func TestFormsNeedTheUsersRights(t *testing.T) {
 	w := startWork(t)
 	w.AddUsers()
-	right, err := client.ParseRight("look *")
-	if err := errors.Join(err, w.Client.AddUser(t.Context(), "clerk", "cl3rk", right)); err != nil {
+	right, err := admin.ParseRight("look *")
+	if err := errors.Join(err, admin.AddUser(t.Context(), w.Client, "clerk", "cl3rk", nil, right)); err != nil {
 		t.Fatal(err)
 	}
 	clerk := newVisitor(w)

@@ -3,15 +3,14 @@ package console
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/jobsearch"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/text/timetext"
@@ -78,7 +77,7 @@ func readDelayedQuery(text string, now time.Time) (d delayedQuery, err error) {
 }
 
 // fits reports whether a message has the key, the tag and all words of the query, and matches its search.
-func (d *delayedQuery) fits(m *client.DelayedInfo) bool {
+func (d *delayedQuery) fits(m *admin.DelayedInfo) bool {
 	shown := strings.ToLower(m.Key + "\n" + m.Tag + "\n" + m.UniqueKey)
 	return (d.key == "" || m.Key == d.key) && (d.tag == "" || m.Tag == d.tag) &&
 		!slices.ContainsFunc(d.words, func(word string) bool { return !strings.Contains(shown, word) }) &&
@@ -129,51 +128,39 @@ func delayed(ctx context.Context, broker *client.Client, q url.Values) (any, err
 			return err == nil && m.Err() == nil && terms.Selects(m, m.Key())
 		}
 	}
-	pages := broker.DelayedPages(topic, query.from)
-	if q.Get("behind") != "" {
-		mark, err := readDelayedMark(q.Get("behind"))
-		if err != nil {
-			return nil, err
-		}
-		pages = broker.DelayedPagesBehind(topic, mark)
-	}
-	rows, whole, over, err := nextDelayed(ctx, pages, &query)
+	rows, next, whole, err := nextDelayed(ctx, broker, topic, q.Get("behind"), &query)
 	if err != nil {
 		return nil, err
 	}
 	if len(rows) == 0 && whole && terms != nil && q.Get("by") == "" && q.Get("behind") == "" {
 		return delayed(ctx, broker, url.Values{"topic": {topic}, "q": {text}, "by": {bySearch}})
 	}
-	next := ""
-	if mark, more := pages.Mark(); more && !over {
-		next = fmt.Sprintf("%d-%d", mark.Due.UnixMilli(), mark.Behind)
-	}
 	chosen.Rows, chosen.Found = rows, len(rows)
-	return map[string]any{"topic": topic, "choices": topics, "pending": count(pages.Pending), "next": next, "whole": whole, "list": chosen}, nil
+	return map[string]any{"topic": topic, "choices": topics, "pending": n[topic], "next": next, "whole": whole, "list": chosen}, nil
 }
 
-// nextDelayed reads up to pageRows messages that match query. whole is false if the search stopped at lookTime. over is
-// true if all further messages are due after query.until.
-func nextDelayed(ctx context.Context, pages *client.DelayedPages, query *delayedQuery) (rows []delayedRow, whole, over bool, err error) {
+// nextDelayed reads up to pageRows messages that match query, after a mark. next is the mark for the following page, or
+// empty if there is none. whole is false if the search stopped at lookTime.
+func nextDelayed(
+	ctx context.Context, broker *client.Client, topic, mark string, query *delayedQuery,
+) (rows []delayedRow, next string, whole bool, err error) {
 	rows = []delayedRow{}
-	for began := time.Now(); len(rows) < pageRows; {
-		page, err := pages.Next(ctx, pageRows-len(rows)) // read no more than fit, or the next page would skip some
-		if err != nil || len(page) == 0 {
-			return rows, true, false, err
-		}
-		for _, m := range page {
-			if !query.until.IsZero() && m.Due.After(query.until) {
-				return rows, true, true, nil
+	for began := time.Now(); ; {
+		// Read no more than fit, or the next page would skip some.
+		part := admin.DelayedQuery{From: query.from, After: mark, Max: pageRows - len(rows)}
+		mark = ""
+		for m, err := range admin.ListDelayed(ctx, broker, topic, part) {
+			if err != nil || !query.until.IsZero() && m.Due.After(query.until) {
+				return rows, "", true, err
 			}
-			if query.fits(&m) {
+			if mark = m.Mark; query.fits(m) {
 				rows = append(rows, delayedRow{m.ID.ID.String(), m.ID.String(), m.Due.UTC(), m.Tag, m.Key, m.Queue, m.BornAt.UTC(), m.Bytes, m.UniqueKey})
 			}
 		}
-		if time.Since(began) > lookTime {
-			return rows, false, false, nil
+		if whole = mark == "" || len(rows) == pageRows; whole || time.Since(began) > lookTime {
+			return rows, mark, whole, nil
 		}
 	}
-	return rows, true, false, nil
 }
 
 // delayedByID finds a message by its message ID or its delayed ID.
@@ -202,19 +189,6 @@ func delayedByID(ctx context.Context, broker *client.Client, text string) (any, 
 	return map[string]any{
 		"topic": m.Topic, "choices": []choice{{m.Topic, 1}}, "pending": count(len(chosen.Rows)), "whole": true, "state": m.State, "id": m.ID.String(), "list": chosen,
 	}, nil
-}
-
-func readDelayedMark(text string) (mark client.DelayedMark, err error) {
-	due, behind, _ := strings.Cut(text, "-")
-	ms, err := strconv.ParseInt(due, 10, 64)
-	mark.Due = time.UnixMilli(ms)
-	if err == nil {
-		mark.Behind, err = strconv.ParseUint(behind, 10, 64)
-	}
-	if err != nil {
-		return mark, badRequest{errors.New("behind: there is no such page")}
-	}
-	return mark, nil
 }
 
 // recall recalls a delayed message, so that it is never delivered.

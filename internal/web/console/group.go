@@ -7,9 +7,11 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/advice"
 	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -38,7 +40,7 @@ type settingRow struct {
 // group returns the page of one group: its backlog per topic, consumers, settings, charts and recent actions.
 func group(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
 	name := q.Get("group")
-	info, err := broker.ShowGroup(ctx, name)
+	info, err := plumbing.ShowGroup(ctx, broker, name)
 	if err != nil {
 		return nil, err
 	}
@@ -60,11 +62,11 @@ func group(ctx context.Context, broker *client.Client, q url.Values) (any, error
 		return nil, err
 	}
 	found := len(members)
-	done, err := actionsOn(ctx, broker, client.ActionFilter{Group: name}, func(*actionRow) bool { return true })
+	done, err := actionsOn(ctx, broker, admin.ActionFilter{Group: name}, func(*actionRow) bool { return true })
 	if err != nil {
 		return nil, err
 	}
-	measures, err := broker.MeasureGroup(ctx, name)
+	measures, err := admin.MeasureGroup(ctx, broker, name)
 	if err != nil {
 		return nil, err
 	}
@@ -138,7 +140,7 @@ var jobTimeBounds = []time.Duration{
 }
 
 // jobTimes returns a histogram of the times from delivery to ack, without the empty ranges at its ends.
-func jobTimes(t *client.Times) (bars []choice) {
+func jobTimes(t *admin.Times) (bars []choice) {
 	counts := make([]count, len(jobTimeBounds)+1)
 	first, last := len(counts), -1
 	for _, class := range t.Classes {
@@ -171,7 +173,7 @@ type causeRow struct {
 	N     count  `json:"n"`
 }
 
-func redelivered(r *client.Redelivered) []causeRow {
+func redelivered(r *admin.Redelivered) []causeRow {
 	return []causeRow{
 		{"failed", count(r.Failed)}, {"lease expired", count(r.Expired)}, {"session lost", count(r.SessionLost)}, {"postponed", count(r.Postponed)},
 		{"released", count(r.Released)}, {"never begun", count(r.Unseen)}, {"other", count(r.Other)},
@@ -194,7 +196,7 @@ type adviceNote struct {
 
 // adviceFor returns the advice of "leasemq group advise", or nil if the group has acked nothing since the broker
 // started.
-func adviceFor(info *client.GroupInfo, m *client.GroupMeasures, members []sessionRow) *adviceAnswer {
+func adviceFor(info *protocol.ShowGroupAnswer, m *admin.GroupMeasures, members []sessionRow) *adviceAnswer {
 	if m.Work.Count == 0 {
 		return nil
 	}

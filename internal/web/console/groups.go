@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 )
@@ -81,7 +82,7 @@ func groups(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 	if err != nil {
 		return nil, err
 	}
-	summaries, err := broker.ListGroups(ctx)
+	summaries, err := admin.ListGroups(ctx, broker)
 	if err != nil {
 		return nil, err
 	}
@@ -89,7 +90,7 @@ func groups(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 	if err != nil {
 		return nil, err
 	}
-	stats, err := broker.Stats(ctx)
+	stats, err := admin.Stats(ctx, broker)
 	if err != nil {
 		return nil, err
 	}
@@ -240,7 +241,7 @@ func choices(n map[string]count, wanted string) (chosen string, most []choice) {
 // group with the largest sum of most, or with the most consumers if most is nil.
 func ofGroup(most func(*client.Backlog) uint64, ask func(context.Context, *client.Client, string, url.Values) (map[string]any, error)) answerer {
 	return func(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
-		summaries, err := broker.ListGroups(ctx)
+		summaries, err := admin.ListGroups(ctx, broker)
 		if err != nil {
 			return nil, err
 		}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 )
 
@@ -34,7 +35,7 @@ type leaseRow struct {
 	Offset   count   `json:"offset"`
 }
 
-func leaseRowOf(x *client.Lease) leaseRow {
+func leaseRowOf(x *admin.Lease) leaseRow {
 	return leaseRow{
 		x.ID.String(), x.Topic, x.Tag, x.Key, x.ConsumerID, x.ClientInfo, count(x.SessionID), count(x.Token), x.Held.Seconds(), x.Left.Seconds(),
 		x.Renewals, x.Attempt, x.LastError, x.Progress, x.ProgressAge.Seconds(), x.Queue, count(x.Offset),
@@ -55,12 +56,12 @@ func leases(ctx context.Context, broker *client.Client, group string, q url.Valu
 	if err != nil {
 		return nil, err
 	}
-	query := client.LeaseQuery{Sort: client.LeasesByHeld, Max: pageRows}
+	query := admin.LeaseQuery{Sort: admin.LeasesByHeld, Max: pageRows}
 	if len(f.terms) > 0 {
-		query = client.LeaseQuery{}
+		query = admin.LeaseQuery{}
 	}
 	began := time.Now()
-	rows, found, whole, err := longestHeld(broker.Leases(ctx, group, query), &f, func() bool { return time.Since(began) > lookTime })
+	rows, found, whole, err := longestHeld(admin.Leases(ctx, broker, group, query), &f, func() bool { return time.Since(began) > lookTime })
 	if err != nil {
 		return nil, err
 	}
@@ -80,7 +81,7 @@ const maxSearchedLeases = 5000
 
 func searchLeases(ctx context.Context, broker *client.Client, group string, q url.Values) (list[leaseRow], error) {
 	var rows []leaseRow
-	for x, err := range broker.Leases(ctx, group, client.LeaseQuery{}) {
+	for x, err := range admin.Leases(ctx, broker, group, admin.LeaseQuery{}) {
 		if err != nil {
 			return list[leaseRow]{}, err
 		}
@@ -96,7 +97,7 @@ func searchLeases(ctx context.Context, broker *client.Client, group string, q ur
 
 // longestHeld returns the pageRows oldest leases that match f, and the total number of matches. It stops early, with
 // whole set to false, once enough returns true.
-func longestHeld(all iter.Seq2[*client.Lease, error], f *filter, enough func() bool) (rows []leaseRow, found int, whole bool, err error) {
+func longestHeld(all iter.Seq2[*admin.Lease, error], f *filter, enough func() bool) (rows []leaseRow, found int, whole bool, err error) {
 	cut := func() {
 		slices.SortStableFunc(rows, func(a, b leaseRow) int { return cmp.Compare(b.HeldS, a.HeldS) })
 		rows = rows[:min(len(rows), pageRows)]

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/protocol"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 // actionRow is an entry of the action log.
@@ -32,11 +32,11 @@ type actionRow struct {
 	Address  string    `json:"address" filter:"part"`
 }
 
-func actionRowOf(x *client.Action) actionRow {
+func actionRowOf(x *admin.Action) actionRow {
 	row := actionRow{
 		x.Time.UTC(), x.Name, count(x.Requests), x.Topic, x.Group, x.ConsumerID, count(x.Messages), x.Names, x.Details, x.Status.String(), x.Error, x.User, x.ClientInfo, x.Address,
 	}
-	if x.Status == protocol.OK {
+	if x.Status == client.StatusOK {
 		row.Result = "done"
 	}
 	return row
@@ -48,7 +48,7 @@ func actionLog(ctx context.Context, broker *client.Client, q url.Values) (any, e
 	if err != nil {
 		return nil, err
 	}
-	rows, more, err := findActions(ctx, broker, client.ActionFilter{}, pageRows, func(row *actionRow) bool { return f.fits(reflect.ValueOf(row).Elem()) })
+	rows, more, err := findActions(ctx, broker, admin.ActionFilter{}, pageRows, func(row *actionRow) bool { return f.fits(reflect.ValueOf(row).Elem()) })
 	if err != nil {
 		return nil, err
 	}
@@ -58,11 +58,11 @@ func actionLog(ctx context.Context, broker *client.Client, q url.Values) (any, e
 
 // findActions returns up to most of the newest actions for which fits returns true. more is set if there may be others.
 func findActions(
-	ctx context.Context, broker *client.Client, filter client.ActionFilter, most int, fits func(*actionRow) bool,
+	ctx context.Context, broker *client.Client, filter admin.ActionFilter, most int, fits func(*actionRow) bool,
 ) (rows []actionRow, more bool, err error) {
 	rows = []actionRow{}
 	began := time.Now()
-	for x, err := range broker.Actions(ctx, filter) {
+	for x, err := range admin.Actions(ctx, broker, filter) {
 		if err != nil {
 			return nil, false, err
 		}
@@ -78,7 +78,7 @@ func findActions(
 
 // actionsOn returns the newest matching actions for the page of a group or a message. It returns none if the user may
 // not see the action log.
-func actionsOn(ctx context.Context, broker *client.Client, filter client.ActionFilter, fits func(*actionRow) bool) ([]actionRow, error) {
+func actionsOn(ctx context.Context, broker *client.Client, filter admin.ActionFilter, fits func(*actionRow) bool) ([]actionRow, error) {
 	rows, _, err := findActions(ctx, broker, filter, maxShownActions, fits)
 	if errors.Is(err, client.ErrNotAllowed) {
 		return []actionRow{}, nil
@@ -89,7 +89,7 @@ func actionsOn(ctx context.Context, broker *client.Client, filter client.ActionF
 // actionsOnMessage returns the actions whose log entries name the message.
 func actionsOnMessage(ctx context.Context, broker *client.Client, m *client.MessageStatus) ([]actionRow, error) {
 	place := fmt.Sprintf("%d/%d", m.Queue, m.Offset)
-	sinceSent := client.ActionFilter{Topic: m.Topic, Within: max(time.Since(m.BornAt), 0) + time.Minute}
+	sinceSent := admin.ActionFilter{Topic: m.Topic, Within: max(time.Since(m.BornAt), 0) + time.Minute}
 	return actionsOn(ctx, broker, sinceSent, func(row *actionRow) bool {
 		// A delayed ID ends with the message ID.
 		return slices.ContainsFunc(strings.Fields(row.Names), func(name string) bool {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	_ "github.com/leasemq/leasemq/internal/testing/fastlogin"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
@@ -106,7 +107,7 @@ func TestLogInToTheConsole(t *testing.T) {
 	w.Read(r, err, http.StatusUnauthorized, nil)
 
 	// A user who is gone is logged out.
-	if err := w.Client.DeleteUser(t.Context(), "guest"); err != nil {
+	if err := admin.DeleteUser(t.Context(), w.Client, "guest"); err != nil {
 		t.Fatal(err)
 	}
 	guest.get("groups", http.StatusUnauthorized)
@@ -116,9 +117,9 @@ func TestLogInToTheConsole(t *testing.T) {
 func TestPagesOfAUserWithFewRights(t *testing.T) {
 	w := startWork(t)
 	w.AddUsers()
-	group, err := client.ParseRight("look group:cards")
-	topic, err2 := client.ParseRight("look topic:payments")
-	if err := errors.Join(err, err2, w.Client.AddUser(t.Context(), "clerk", "cl3rk", group, topic)); err != nil {
+	group, err := admin.ParseRight("look group:cards")
+	topic, err2 := admin.ParseRight("look topic:payments")
+	if err := errors.Join(err, err2, admin.AddUser(t.Context(), w.Client, "clerk", "cl3rk", nil, group, topic)); err != nil {
 		t.Fatal(err)
 	}
 	clerk := newVisitor(w)
@@ -160,8 +161,8 @@ func TestLogInsEnd(t *testing.T) {
 func TestOverviewCountsWhatTheUserSees(t *testing.T) {
 	w := startWork(t)
 	w.AddUsers()
-	right, err := client.ParseRight("manage shop.*")
-	if err := errors.Join(err, w.Client.AddUser(t.Context(), "shop", "s3cret", right)); err != nil {
+	right, err := admin.ParseRight("manage shop.*")
+	if err := errors.Join(err, admin.AddUser(t.Context(), w.Client, "shop", "s3cret", nil, right)); err != nil {
 		t.Fatal(err)
 	}
 	for user, none := range map[string]bool{"shop": true, "ada": false} {
@@ -184,7 +185,7 @@ func TestPasswordResetEndsConsoleLogIns(t *testing.T) {
 	ada, guest := newVisitor(w), newVisitor(w)
 	ada.logIn("ada", "s3cret", http.StatusOK)
 	guest.logIn("guest", "gu3st", http.StatusOK)
-	if err := w.Client.SetPassword(t.Context(), "guest", "n3w"); err != nil {
+	if err := admin.SetPassword(t.Context(), w.Client, "guest", "n3w"); err != nil {
 		t.Fatal(err)
 	}
 	guest.get("groups", http.StatusUnauthorized)
@@ -238,14 +239,14 @@ func TestLogInThatIsCutShortCountsAsAGuess(t *testing.T) {
 func TestRightToCancelSuffices(t *testing.T) {
 	w := startWork(t)
 	w.AddUsers()
-	right, err := client.ParseRight("look,cancel *")
-	admin, dialErr := w.Console.(*Console).dial(t.Context(), Asker{}, client.LoginAs("ada", "s3cret"))
+	right, err := admin.ParseRight("look,cancel *")
+	operator, dialErr := w.Console.(*Console).dial(t.Context(), Asker{}, client.LoginAs("ada", "s3cret"))
 	if err := errors.Join(err, dialErr); err != nil {
 		t.Fatal(err)
 	}
-	defer admin.Close()
-	sent, err := admin.Producer(client.ProducerOptions{Create: true}).Send(t.Context(), &client.Message{Topic: "chats", Delay: time.Hour})
-	if err := errors.Join(err, admin.AddUser(t.Context(), "support", "pw", right)); err != nil {
+	defer operator.Close()
+	sent, err := operator.Producer(client.ProducerOptions{Create: true}).Send(t.Context(), &client.Message{Topic: "chats", Delay: time.Hour})
+	if err := errors.Join(err, admin.AddUser(t.Context(), operator, "support", "pw", nil, right)); err != nil {
 		t.Fatal(err)
 	}
 	guest, support, job := newVisitor(w), newVisitor(w), url.Values{"id": {sent.ID.String()}}
@@ -253,7 +254,7 @@ func TestRightToCancelSuffices(t *testing.T) {
 	guest.post("cancel", job, http.StatusForbidden)
 	support.logIn("support", "pw", http.StatusOK)
 	support.post("cancel", job, http.StatusOK)
-	if m, err := admin.FindJob(t.Context(), client.JobRef{ID: sent.ID}); err != nil || m.State != client.MessageTakenBack {
+	if m, err := operator.FindJob(t.Context(), client.JobRef{ID: sent.ID}); err != nil || m.State != client.MessageTakenBack {
 		t.Errorf("after the cancellation: %+v, %v", m, err)
 	}
 }

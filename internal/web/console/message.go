@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
 	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
@@ -194,7 +195,7 @@ func storedMessage(ctx context.Context, broker *client.Client, m *client.Message
 		if g.State != client.JobDead {
 			continue
 		}
-		if letter, _, err := broker.ShowDead(ctx, g.Group, m.ID); err == nil && letter.Message.Err() == nil {
+		if letter, _, err := admin.ShowDead(ctx, broker, g.Group, m.ID); err == nil && letter.Message.Err() == nil {
 			return letter.Message
 		}
 	}

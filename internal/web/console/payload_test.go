@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 func TestPreviewOfABody(t *testing.T) {
@@ -49,8 +50,8 @@ func TestPreviewsOfLargeBodiesAreSpreadOverRequests(t *testing.T) {
 func TestPreviewsNeedTheRightToTheTopic(t *testing.T) {
 	w := startWork(t)
 	w.AddUsers()
-	right, err := client.ParseRight("look group:cards")
-	if err := errors.Join(err, w.Client.AddUser(t.Context(), "clerk", "cl3rk", right)); err != nil {
+	right, err := admin.ParseRight("look group:cards")
+	if err := errors.Join(err, admin.AddUser(t.Context(), w.Client, "clerk", "cl3rk", nil, right)); err != nil {
 		t.Fatal(err)
 	}
 	clerk := newVisitor(w)

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 // queueRow is a queue of an assigned group.
@@ -40,7 +41,7 @@ func queuesOf(ctx context.Context, broker *client.Client, group string, topics [
 	a := &queuesAnswer{Rows: []queueRow{}, Idle: []idleMember{}}
 	for i := range topics {
 		topic := topics[i].Topic
-		g, err := broker.GroupOffsets(ctx, group, topic)
+		g, err := admin.GroupOffsets(ctx, broker, group, topic)
 		if errors.Is(err, client.ErrTopicNotFound) || errors.Is(err, client.ErrGroupMode) { // changed a moment ago
 			continue
 		}

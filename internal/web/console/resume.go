@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/summary"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 // This file has the actions that let a suspended or dead job with steps continue.
@@ -40,12 +40,12 @@ func signal(ctx context.Context, broker *client.Client, job client.JobRef, q url
 }
 
 func wake(ctx context.Context, broker *client.Client, job client.JobRef, _ url.Values) (any, error) {
-	woken, err := broker.Wake(ctx, job)
+	woken, err := admin.Wake(ctx, broker, job)
 	return map[string]bool{"woken": woken}, err
 }
 
 func retryFromStep(ctx context.Context, broker *client.Client, job client.JobRef, q url.Values) (any, error) {
-	return struct{}{}, broker.RetryFromStep(ctx, job, q.Get("step"))
+	return struct{}{}, admin.RetryFromStep(ctx, broker, job, q.Get("step"))
 }
 
 // forgottenSteps lists the steps and signals that retryFromStep would forget, and counts the children of those steps.
@@ -63,11 +63,11 @@ func forgottenSteps(ctx context.Context, broker *client.Client, q url.Values) (a
 	steps, signals, children := []string{}, []string{}, 0
 	for _, s := range stored.Steps {
 		switch s.Kind {
-		case protocol.StepChild:
+		case client.StepChild:
 			children++
-		case protocol.StepSignal:
+		case client.StepSignal:
 			signals = append(signals, s.Name)
-		case protocol.StepSend:
+		case client.StepSend:
 			steps, children = append(steps, s.Name), children+1
 		default:
 			steps = append(steps, s.Name)

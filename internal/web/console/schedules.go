@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/text/timetable"
 	"github.com/leasemq/leasemq/protocol"
@@ -94,14 +95,14 @@ func deleteSchedule(ctx context.Context, broker *client.Client, q url.Values) (a
 	return struct{}{}, broker.DeleteSchedule(ctx, q.Get("name"))
 }
 
-func changeSchedule(change func(*client.Client, context.Context, string) (bool, error)) answerer {
+func changeSchedule(change func(context.Context, *client.Client, string) (bool, error)) answerer {
 	return func(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
-		_, err := change(broker, ctx, q.Get("name"))
+		_, err := change(ctx, broker, q.Get("name"))
 		return struct{}{}, err
 	}
 }
 
 func runSchedule(ctx context.Context, broker *client.Client, q url.Values) (any, error) {
-	id, err := broker.RunSchedule(ctx, q.Get("name"))
+	id, err := admin.RunSchedule(ctx, broker, q.Get("name"))
 	return map[string]any{"id": id}, err
 }

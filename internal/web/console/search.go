@@ -145,7 +145,7 @@ func findMatches(
 	query.Report = func(r *jobsearch.Result) error {
 		for _, match := range r.Matches[seen:] {
 			m, err := broker.FindJob(ctx, client.JobRef{Delayed: match.ID})
-			if e, ok := errors.AsType[*client.StatusError](err); ok && e.Status == protocol.LimitExceeded {
+			if e, ok := errors.AsType[*client.StatusError](err); ok && e.Status == client.StatusLimitExceeded {
 				unknown = append(unknown, fmt.Sprintf("The message %s matches, but its state is unknown.", match.ID.ID))
 			} else if err == nil {
 				found(m)

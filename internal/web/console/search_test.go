@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/jobsearch"
 	"github.com/leasemq/leasemq/internal/web/console/consoletest"
 	"github.com/leasemq/leasemq/protocol"
@@ -74,9 +75,9 @@ func TestSearchCoversOnlyTopicsThatTheUserMayLookAt(t *testing.T) {
 	w := startWork(t)
 	hidden := w.SendUsers("users", 1)[0].ID
 	w.AddUsers()
-	look, err := client.ParseRight("look topic:payments")
-	send, err2 := client.ParseRight("send topic:users")
-	if err := errors.Join(err, err2, w.Client.AddUser(t.Context(), "clerk", "cl3rk", look, send)); err != nil {
+	look, err := admin.ParseRight("look topic:payments")
+	send, err2 := admin.ParseRight("send topic:users")
+	if err := errors.Join(err, err2, admin.AddUser(t.Context(), w.Client, "clerk", "cl3rk", nil, look, send)); err != nil {
 		t.Fatal(err)
 	}
 	clerk := newVisitor(w)

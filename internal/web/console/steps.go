@@ -100,19 +100,19 @@ func stepsOf(
 // describeNeeds notes what a job waits for, and the state of its signals.
 func (a *stepsAnswer) describeNeeds(stored *summary.Steps, state client.JobState) {
 	if s := stored.Awaited(); s != nil && state == client.JobSuspended {
-		if s.Kind == protocol.StepWait {
+		if s.Kind == client.StepWait {
 			a.Signal = s.SignalName()
 		}
-		a.WaitsFor, a.Sleeps = summary.WaitsFor(s.Kind, cmp.Or(a.Signal, s.Name)), s.Kind == protocol.StepSleep
+		a.WaitsFor, a.Sleeps = summary.WaitsFor(s.Kind, cmp.Or(a.Signal, s.Name)), s.Kind == client.StepSleep
 	}
 	for _, s := range stored.List {
 		if s.Unread {
 			a.Unread++
 		}
-		if s.Kind == protocol.StepSignal && s.Name == a.Signal && state == client.JobSuspended {
+		if s.Kind == client.StepSignal && s.Name == a.Signal && state == client.JobSuspended {
 			a.NeedsKey = true
 		}
-		if s.Kind == protocol.StepWait && s.Uncaught && s.State == protocol.StepDone && state == client.JobDead {
+		if s.Kind == client.StepWait && s.Uncaught && s.State == client.StepDone && state == client.JobDead {
 			a.Signal = s.SignalName() // it replaces the one that the job could not read
 		}
 	}
@@ -155,19 +155,19 @@ func namesStep(text, name string) bool {
 	})
 }
 
-var failedStates = []client.StepState{protocol.StepFailed, protocol.StepClosed, protocol.StepTimedOut, protocol.StepLost}
+var failedStates = []client.StepState{client.StepFailed, client.StepClosed, client.StepTimedOut, client.StepLost}
 
 func stepRowOf(s *client.Step, now time.Time) stepRow {
 	row := stepRow{
 		Step: s.Name, Key: s.Key, Kind: s.Kind.String(), State: summary.StepStateName(s),
-		Failed: s.Uncaught || slices.Contains(failedStates, s.State), Open: s.State == protocol.StepOpen, Unread: s.Unread,
-		Unhandled: s.Uncaught || s.State == protocol.StepFailed || s.State == protocol.StepLost,
+		Failed: s.Uncaught || slices.Contains(failedStates, s.State), Open: s.State == client.StepOpen, Unread: s.Unread,
+		Unhandled: s.Uncaught || s.State == client.StepFailed || s.State == client.StepLost,
 		Value:     strings.ToValidUTF8(string(s.Value), "\uFFFD"), Added: s.AddedAt.UTC(), DurationS: s.Duration.Seconds(), LeftS: s.Left.Seconds(),
 		Began: s.AddedAt.UTC(), TookS: -1,
 	}
 	switch {
 	case s.AddedAt.IsZero(): // its record is gone
-	case s.Kind == protocol.StepRun: // it is stored when it ends
+	case s.Kind == client.StepRun: // it is stored when it ends
 		row.Began, row.TookS = row.Began.Add(-s.Duration), s.Duration.Seconds()
 	case row.Open:
 		row.TookS = max(now.Sub(s.AddedAt), 0).Seconds()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/summary"
 )
 
@@ -147,7 +148,7 @@ type taskGroups struct {
 }
 
 func readTaskGroups(ctx context.Context, broker *client.Client) (*taskGroups, error) {
-	summaries, err := broker.ListGroups(ctx)
+	summaries, err := admin.ListGroups(ctx, broker)
 	if err != nil {
 		return nil, err
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/jobsearch"
 	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
@@ -140,14 +141,14 @@ func stored(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 		return nil, err
 	}
 	slices.SortStableFunc(rows, func(a, b storedRow) int { return b.Sent.Compare(a.Sent) })
-	delayed := broker.DelayedPages(topics[i].Name, time.Time{})
-	if _, err := delayed.Next(ctx, 1); err != nil {
+	delayed, err := admin.CountDelayed(ctx, broker, topics[i].Name)
+	if err != nil {
 		return nil, err
 	}
 	chosen, err := chooseJobs(ctx, broker, rows, q)
 	return map[string]any{
 		"list": chosen, "queues": queues, "looked": min(queues, maxLookedQueues), "searched": searched, "unreadable": peeked.unreadable,
-		"delayed": count(delayed.Pending),
+		"delayed": count(delayed),
 	}, err
 }
 
@@ -195,7 +196,7 @@ func ready(ctx context.Context, broker *client.Client, group string, q url.Value
 	peeked, queues, waiting := peekedRows{}, 0, count(0)
 	var keys []backlogRow
 	if topic != "" {
-		info, err := broker.ShowGroup(ctx, group)
+		info, err := plumbing.ShowGroup(ctx, broker, group)
 		if err != nil {
 			return nil, err
 		}

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/web/console/consoletest"
 	"github.com/leasemq/leasemq/internal/web/webport"
 )
@@ -52,7 +52,7 @@ func TestOtherMachinesNeedAUser(t *testing.T) {
 	if cookie := far.logIn("ada", "s3cret", http.StatusUnauthorized); cookie != nil {
 		t.Errorf("a log-in without users gave %+v", cookie)
 	}
-	if users, err := w.Client.Users(t.Context()); err != nil || len(users) != 0 {
+	if users, err := admin.Users(t.Context(), w.Client); err != nil || len(users) != 0 {
 		t.Errorf("users: %v, %v", users, err)
 	}
 
@@ -64,7 +64,7 @@ func TestOtherMachinesNeedAUser(t *testing.T) {
 	far.get("groups", http.StatusOK)
 	far.post("pause", url.Values{"group": {"cards"}}, http.StatusOK)
 	for _, name := range []string{"guest", "ada"} {
-		if err := w.Client.DeleteUser(t.Context(), name); err != nil {
+		if err := admin.DeleteUser(t.Context(), w.Client, name); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -122,11 +122,11 @@ func TestLogInsAtOnce(t *testing.T) {
 	if checked := count[http.StatusUnauthorized]; checked == 0 || checked > most || checked+count[http.StatusTooManyRequests] != tries {
 		t.Errorf("%v, and at most %d should be checked", count, most)
 	}
-	stats, err := w.Client.Stats(t.Context())
+	stats, err := admin.Stats(t.Context(), w.Client)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if i := slices.IndexFunc(stats, func(s client.Stat) bool { return s.Name == "logins_failed" }); i < 0 || stats[i].Value != uint64(count[http.StatusUnauthorized]) {
+	if i := slices.IndexFunc(stats, func(s admin.Stat) bool { return s.Name == "logins_failed" }); i < 0 || stats[i].Value != uint64(count[http.StatusUnauthorized]) {
 		t.Errorf("%v, and the broker has counted %+v", count, stats)
 	}
 	far.logIn("ada", "s3cret", http.StatusOK)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -90,7 +91,7 @@ func (x *exchange) differingParts(ctx context.Context, first *client.SendResult,
 	defer x.server.lookups.Release(1)
 	stored, err := x.readFirst(ctx, first)
 	refusal, refused := errors.AsType[*client.StatusError](err)
-	if refused && refusal.Status == protocol.Unreadable && refusal.Reason != protocol.ReasonTemporary {
+	if refused && refusal.Status == client.StatusUnreadable && refusal.Reason != client.ReasonTemporary {
 		return nil, nil // a damaged message cannot be compared, but its result may be intact
 	} else if stored == nil {
 		return nil, err
@@ -147,7 +148,7 @@ func readQueued(ctx context.Context, c *client.Client, m *client.MessageStatus) 
 		if g.State != client.JobDead {
 			continue
 		}
-		if letter, _, err := c.ShowDead(ctx, g.Group, m.ID); err == nil {
+		if letter, _, err := admin.ShowDead(ctx, c, g.Group, m.ID); err == nil {
 			return letter.Message, nil
 		}
 	}

@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 // apiError is the body of an error response. Callers depend on its codes, which openapi.yaml lists.
@@ -124,18 +123,18 @@ func (x *exchange) classify(err error) apiError {
 	for _, known := range clientErrors {
 		if errors.Is(err, known.err) {
 			e := newError(known.status, known.code, text)
-			if refused && refusal.Status == protocol.Throttled {
+			if refused && refusal.Status == client.StatusThrottled {
 				e.retryAfterS = (refusal.Detail + 999) / 1000
 			}
 			return e
 		}
 	}
 	switch {
-	case refused && refusal.Status == protocol.LimitExceeded:
+	case refused && refusal.Status == client.StatusLimitExceeded:
 		return newError(http.StatusTooManyRequests, "limit_exceeded", text)
-	case refused && refusal.Reason == protocol.ReasonTemporary:
+	case refused && refusal.Reason == client.ReasonTemporary:
 		return newError(http.StatusServiceUnavailable, "unavailable", text)
-	case refused && refusal.Status == protocol.Unreadable:
+	case refused && refusal.Status == client.StatusUnreadable:
 		return newError(http.StatusInternalServerError, "unreadable", text)
 	}
 	return errUnavailable

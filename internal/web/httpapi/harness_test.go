@@ -23,6 +23,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/internal/testing/testbubble"
@@ -204,9 +205,9 @@ func (w *world) addGroup(name string) {
 	must(w.t, err)
 }
 
-func (w *world) rights(texts ...string) (list []client.UserRight) {
+func (w *world) rights(texts ...string) (list []admin.UserRight) {
 	for _, text := range texts {
-		right, err := client.ParseRight(text)
+		right, err := admin.ParseRight(text)
 		must(w.t, err)
 		list = append(list, right)
 	}
@@ -215,10 +216,10 @@ func (w *world) rights(texts ...string) (list []client.UserRight) {
 
 // addUser adds a user. The first call also adds root, who has all rights.
 func (w *world) addUser(name string, rights ...string) {
-	if users, _ := w.admin.Users(w.t.Context()); len(users) == 0 {
-		must(w.t, w.admin.AddUser(w.t.Context(), "root", passwordOf("root")))
+	if users, _ := admin.Users(w.t.Context(), w.admin); len(users) == 0 {
+		must(w.t, admin.AddUser(w.t.Context(), w.admin, "root", passwordOf("root"), nil))
 	}
-	must(w.t, w.admin.AddUser(w.t.Context(), name, passwordOf(name), w.rights(rights...)...))
+	must(w.t, admin.AddUser(w.t.Context(), w.admin, name, passwordOf(name), nil, w.rights(rights...)...))
 }
 
 // wantStored checks how many messages the topic jobs has ever stored.
@@ -234,7 +235,7 @@ func (w *world) wantStored(n uint64) {
 }
 
 func (w *world) stat(name string) uint64 {
-	stats, err := w.admin.Stats(w.t.Context())
+	stats, err := admin.Stats(w.t.Context(), w.admin)
 	must(w.t, err)
 	for _, s := range stats {
 		if s.Name == name {

@@ -15,7 +15,6 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/internal/web/webport"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 const (
@@ -123,7 +122,7 @@ func (ls *logins) acquire(r *http.Request) (*login, error) {
 // isOutage reports whether an attempt to log in has failed without a verdict on the user.
 func isOutage(err error) bool {
 	refusal, refused := errors.AsType[*client.StatusError](err)
-	return !isLoginRefusal(err) && !(refused && refusal.Status == protocol.LimitExceeded)
+	return !isLoginRefusal(err) && !(refused && refusal.Status == client.StatusLimitExceeded)
 }
 
 func (l *login) awaitReady(deadline time.Time) error {

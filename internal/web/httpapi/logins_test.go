@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	_ "github.com/leasemq/leasemq/internal/testing/fastlogin"
 	"github.com/leasemq/leasemq/internal/web/webport"
@@ -287,9 +288,11 @@ func TestChangesOfAUserEndWaits(t *testing.T) {
 		change func(w *world) error
 		status int
 	}{
-		"right":    {func(w *world) error { return w.admin.SetRights(w.t.Context(), "ada", w.rights("look topic:jobs")...) }, 403},
-		"password": {func(w *world) error { return w.admin.SetPassword(w.t.Context(), "ada", "new") }, 401},
-		"deletion": {func(w *world) error { return w.admin.DeleteUser(w.t.Context(), "ada") }, 401},
+		"right": {func(w *world) error {
+			return admin.SetRights(w.t.Context(), w.admin, "ada", w.rights("look topic:jobs")...)
+		}, 403},
+		"password": {func(w *world) error { return admin.SetPassword(w.t.Context(), w.admin, "ada", "new") }, 401},
+		"deletion": {func(w *world) error { return admin.DeleteUser(w.t.Context(), w.admin, "ada") }, 401},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, w *world) {
@@ -317,7 +320,7 @@ func TestOldPasswordStopsWorking(t *testing.T) {
 		w.send("x", as("ada"))
 		own := w.dial("ada")
 		defer own.Close()
-		must(t, own.SetPassword(t.Context(), "ada", "new"))
+		must(t, admin.SetPassword(t.Context(), own, "ada", "new"))
 		w.send("x", basic("ada", "new"))
 		time.Sleep(recheckEvery + 2*time.Second)
 		w.post(jobs+"/messages", "x", as("ada")).want(401, notStored)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/system/cpusteal"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -60,10 +61,10 @@ func TestOtherMachinesNeedAUser(t *testing.T) {
 	}
 	w.responseOn(w.open(sendHeader(1<<20, as("ada")))).want(401) // the body is not read first
 
-	admin, err := client.Dial(t.Context(), addr, client.Options{Login: client.NoLogin, Logger: quiet})
+	operator, err := client.Dial(t.Context(), addr, client.Options{Login: client.NoLogin, Logger: quiet})
 	must(t, err)
-	defer admin.Close()
-	must(t, admin.AddUser(t.Context(), "ada", passwordOf("ada")))
+	defer operator.Close()
+	must(t, admin.AddUser(t.Context(), operator, "ada", passwordOf("ada"), nil))
 	w.do("GET "+path, as("ada")).want(200)
 }
 

@@ -10,7 +10,6 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 // The unique key of a replacing send names the job, so it cannot also identify the request. The header Idempotency-Key
@@ -48,7 +47,7 @@ func (x *exchange) replaceOnce(ctx context.Context, messages ...*client.Message)
 	clienthook.Of(producer).SetID(x.producerID(requestKey, messages))
 	results, _ := producer.SendBatch(ctx, x.topic, messages) // each result has its own error
 	for i := range results {
-		if refusal, ok := errors.AsType[*client.StatusError](results[i].Err); ok && refusal.Status == protocol.SeqTooOld {
+		if refusal, ok := errors.AsType[*client.StatusError](results[i].Err); ok && refusal.Status == client.StatusSeqTooOld {
 			results[i].Err = errReplacedLongAgo
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker/brokertest"
-	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -242,7 +242,7 @@ func TestLostAnswerOfASend(t *testing.T) {
 func TestUserLimits(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		w.addUser("ada", "send topic:jobs")
-		must(t, w.admin.SetLimits(t.Context(), "ada", client.UserLimit{Number: protocol.LimitBytes, Value: 1024}))
+		must(t, admin.SetLimits(t.Context(), w.admin, "ada", admin.UserLimit{Number: protocol.LimitBytes, Value: 1024}))
 		time.Sleep(2 * time.Second)
 		w.send("x", as("ada"))
 		time.Sleep(2 * time.Second)
@@ -259,7 +259,7 @@ func TestUserLimits(t *testing.T) {
 		w.wantStored(4)
 
 		w.addUser("bob", "send topic:jobs")
-		must(t, w.admin.SetLimits(t.Context(), "bob", client.UserLimit{Number: protocol.LimitConnections, Value: 1}))
+		must(t, admin.SetLimits(t.Context(), w.admin, "bob", admin.UserLimit{Number: protocol.LimitConnections, Value: 1}))
 		defer w.dial("bob").Close()
 		w.post(jobs+"/messages", "x", as("bob")).want(429, "limit_exceeded", notStored).after(0)
 	})

@@ -87,7 +87,7 @@ func (x *exchange) readSteps() ([]client.Step, error) {
 		total, largest = total+s.ValueBytes, max(largest, s.ValueBytes)
 	}
 	if largest > cutStepValueBytes && total <= maxStepValuesBytes {
-		stored, err = x.login.client.StepsOfJob(ctx, job)
+		stored, err = x.login.client.ListSteps(ctx, client.StepsOptions{Job: job})
 	}
 	return stored.Steps, err
 }

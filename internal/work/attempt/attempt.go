@@ -208,7 +208,7 @@ func (a *Attempt) enter(name string, kind protocol.StepKind, despitePause bool) 
 	hasHandled := slices.ContainsFunc(a.failures.unhandled, func(f *failure) bool { return f.seen && (s == nil || f.kind == unsavedRun) })
 	a.mu.Unlock()
 	switch {
-	case s != nil && s.Kind != kind:
+	case s != nil && protocol.StepKind(s.Kind) != kind:
 		return nil, a.Decline(fmt.Errorf("step %q was saved as a %s, but is now a %s", name, s.Kind, kind))
 	case s == nil && full:
 		return nil, a.Reject("step %q: %s", name, protocol.JobIsFull)

@@ -73,25 +73,25 @@ type storedSpan struct {
 func (fs *failures) noteStored(steps []client.Step) {
 	hasFailed := map[string]bool{} // a child has the name of its step
 	for i := range steps {
-		if s := &steps[i]; s.State != protocol.StepDone && s.State != protocol.StepOpen {
+		if s := &steps[i]; s.State != client.StepDone && s.State != client.StepOpen {
 			hasFailed[s.Name] = true
 		}
 	}
 	followsFailure, placedAt := false, make(map[string]time.Time, len(steps))
 	for i := range steps {
 		s := &steps[i]
-		if s.Kind == protocol.StepChild || s.Kind == protocol.StepSignal || s.Kind == protocol.StepRewind {
+		if s.Kind == client.StepChild || s.Kind == client.StepSignal || s.Kind == client.StepRewind {
 			continue
 		}
 		fs.stored = append(fs.stored, storedSpan{s.Name, s.AddedAt, s.EndedAt})
 		followsFailure = followsFailure || hasFailed[s.Name]
-		if s.State == protocol.StepOpen {
+		if s.State == client.StepOpen {
 			continue
 		}
-		if followsFailure && (s.Kind != protocol.StepWait || hasFailed[s.Name]) {
+		if followsFailure && (s.Kind != client.StepWait || hasFailed[s.Name]) {
 			fs.replayFirst = append(fs.replayFirst, s.Name)
 		}
-		fs.hasSavedRun = fs.hasSavedRun || s.Kind == protocol.StepRun && hasFailed[s.Name]
+		fs.hasSavedRun = fs.hasSavedRun || s.Kind == client.StepRun && hasFailed[s.Name]
 		fs.order, placedAt[s.Name] = append(fs.order, s.Name), s.AddedAt
 		if hasFailed[s.Name] && s.EndedAt.After(s.AddedAt) {
 			placedAt[s.Name] = s.EndedAt

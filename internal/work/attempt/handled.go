@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
@@ -137,7 +138,7 @@ func (a *Attempt) checkSamePath(next string, isNew bool) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, s := range a.saved {
-		if s.Kind != protocol.StepSignal && s.Kind != protocol.StepRewind { // the job's code does not save these
+		if s.Kind != client.StepSignal && s.Kind != client.StepRewind { // the job's code does not save these
 			return a.stopLocked(mistake("the replayed failure of step %q has led to the new step %q instead of the saved ones: "+
 				"errors.As does not find the original error in a replay, so inspect it inside the step's function", *failed, next))
 		}

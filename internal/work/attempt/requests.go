@@ -74,14 +74,14 @@ func (a *Attempt) list(name string) (map[string]*savedStep, error) {
 	saved := map[string]*savedStep{}
 	for i := range list.Steps {
 		switch s := &list.Steps[i]; {
-		case s.Kind == protocol.StepRewind:
-		case s.State == protocol.StepLost && s.Name == "":
+		case s.Kind == client.StepRewind:
+		case s.State == client.StepLost && s.Name == "":
 			return nil, a.stopLocked(lost("a saved step", s))
-		case s.Kind == protocol.StepSignal: // its wait has the value
-		case s.Kind != protocol.StepChild:
+		case s.Kind == client.StepSignal: // its wait has the value
+		case s.Kind != client.StepChild:
 			saved[s.Name] = &savedStep{Step: *s}
-			if s.Kind == protocol.StepWait {
-				a.failures.answered[s.SignalName()] = s.State == protocol.StepDone
+			if s.Kind == client.StepWait {
+				a.failures.answered[s.SignalName()] = s.State == client.StepDone
 			}
 		case saved[s.Name] != nil:
 			if saved[s.Name].children == nil {
@@ -102,11 +102,11 @@ func (a *Attempt) checkNotLost(s *savedStep) error {
 	if s == nil {
 		return nil
 	}
-	if s.State == protocol.StepLost {
+	if s.State == client.StepLost {
 		return a.Stop(lost(fmt.Sprintf("the value of step %q", s.Name), &s.Step))
 	}
 	for _, c := range s.children {
-		if c.State == protocol.StepLost {
+		if c.State == client.StepLost {
 			return a.Stop(lost(fmt.Sprintf("the result of child %s of step %q", c.ID, s.Name), c))
 		}
 	}

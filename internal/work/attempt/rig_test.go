@@ -17,10 +17,10 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/work/attempt"
 	"github.com/leasemq/leasemq/mmaplog"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 // rig is a broker with a fake clock, and one worker of the group tasks that runs a function for each tag.
@@ -188,9 +188,9 @@ func (r *rig) steps(ref client.JobRef) []client.Step {
 
 func (r *rig) stat(name string) uint64 {
 	r.Helper()
-	stats, err := r.c.Stats(r.ctx)
+	stats, err := admin.Stats(r.ctx, r.c)
 	r.must(err)
-	return stats[slices.IndexFunc(stats, func(s client.Stat) bool { return s.Name == name })].Value
+	return stats[slices.IndexFunc(stats, func(s admin.Stat) bool { return s.Name == name })].Value
 }
 
 func (r *rig) wantNoSteps() {
@@ -224,7 +224,7 @@ func (j *job) call(name string, m *client.Message, timeout time.Duration) (strin
 	if err != nil {
 		return "", err
 	}
-	if x := ended[0]; x.State != protocol.StepDone {
+	if x := ended[0]; x.State != client.StepDone {
 		return "", childFailed{client.ErrReject(fmt.Sprintf("child %s %s: %s", x.State, x.Ending, x.Value))}
 	}
 	return string(ended[0].Value), nil

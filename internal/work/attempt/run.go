@@ -73,7 +73,7 @@ func (a *Attempt) beginRun(name string, hasStarted bool) (value []byte, saved bo
 
 // resultOf returns the value or the failure of a stored run. The caller holds a.mu.
 func (a *Attempt) resultOf(s *savedStep) ([]byte, error) {
-	if s.State != protocol.StepClosed {
+	if s.State != client.StepClosed {
 		return s.Value, nil
 	}
 	a.failures.add(&failure{step: s.Name, kind: finalRun, isSaved: true, numEarlierCalls: len(a.branches.calls)})

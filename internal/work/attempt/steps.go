@@ -27,8 +27,8 @@ func (a *Attempt) Sleep(name string, d time.Duration) error {
 
 // await returns the state of a step that has ended, and otherwise suspends the job. s may be nil.
 func (a *Attempt) await(s *savedStep, changes ...plumbing.StepChange) (protocol.StepState, error) {
-	if s != nil && s.State != protocol.StepOpen {
-		return s.State, nil
+	if s != nil && s.State != client.StepOpen {
+		return protocol.StepState(s.State), nil
 	}
 	results, err := a.change(changes...)
 	if err != nil {
@@ -116,11 +116,11 @@ func (a *Attempt) ListSaved() (list []client.Step, err error) {
 	defer a.mu.Unlock()
 	for name, s := range a.saved {
 		x := &s.Step
-		if only := s.children[""]; only != nil && len(s.children) == 1 && s.State == protocol.StepDone {
+		if only := s.children[""]; only != nil && len(s.children) == 1 && s.State == client.StepDone {
 			x = only
 		}
-		hasListedKind := x.Kind == protocol.StepRun || x.Kind == protocol.StepSleep || a.ReportsFailures && x.Kind != protocol.StepGather
-		if hasListedKind && x.State == protocol.StepDone && len(x.Value) <= maxListedBytes {
+		hasListedKind := x.Kind == client.StepRun || x.Kind == client.StepSleep || a.ReportsFailures && x.Kind != client.StepGather
+		if hasListedKind && x.State == client.StepDone && len(x.Value) <= maxListedBytes {
 			list, a.replayed[name] = append(list, *x), s
 			delete(a.saved, name)
 		}
@@ -157,7 +157,7 @@ func (a *Attempt) SentKeys(name string) ([]string, error) {
 	switch s := cmp.Or(a.saved[name], a.replayed[name]); {
 	case s == nil:
 		return nil, a.stopped
-	case s.Kind == protocol.StepSend:
+	case s.Kind == client.StepSend:
 		return []string{""}, a.stopped
 	default:
 		return slices.Sorted(maps.Keys(s.children)), a.stopped
@@ -194,7 +194,7 @@ func (a *Attempt) Gather(name string, children []Child, timeout time.Duration) (
 	if err != nil {
 		return nil, false, err
 	}
-	if len(changes) > 0 || s.State == protocol.StepOpen {
+	if len(changes) > 0 || s.State == client.StepOpen {
 		if _, err = a.await(nil, append(changes, plumbing.StepChange{Op: protocol.AwaitChildren, Name: name})...); err != nil {
 			return nil, false, err
 		}
@@ -205,14 +205,14 @@ func (a *Attempt) Gather(name string, children []Child, timeout time.Duration) (
 	f := &failure{step: name, kind: deadChildren}
 	ended = make([]client.Step, len(children))
 	for i, c := range children {
-		ended[i] = client.Step{Kind: protocol.StepChild, Name: name, Key: c.Key, State: protocol.StepTimedOut}
+		ended[i] = client.Step{Kind: client.StepChild, Name: name, Key: c.Key, State: client.StepTimedOut}
 		if stored := s.children[c.Key]; stored != nil {
 			ended[i] = *stored
 		}
 		switch x := &ended[i]; x.State {
-		case protocol.StepOpen: // it was retried while the steps were read
+		case client.StepOpen: // it was retried while the steps were read
 			return nil, false, a.suspend()
-		case protocol.StepFailed:
+		case client.StepFailed:
 			x.Value = bytes.ToValidUTF8(x.Value[:min(len(x.Value), protocol.MaxFieldBytes)], nil)
 			f.changes = append(f.changes, plumbing.StepChange{Op: protocol.CloseChild, Name: name, Key: c.Key, Value: x.Value})
 			if x.Ending != client.EndingDead {
@@ -220,16 +220,16 @@ func (a *Attempt) Gather(name string, children []Child, timeout time.Duration) (
 			} else if needsRepair(string(x.Value)) {
 				f.child = x.ID
 			}
-		case protocol.StepClosed:
-			if f.kind = goneChildren; s.State == protocol.StepTimedOut { // the time-out has cancelled a dead child
-				x.State = protocol.StepTimedOut
+		case client.StepClosed:
+			if f.kind = goneChildren; s.State == client.StepTimedOut { // the time-out has cancelled a dead child
+				x.State = client.StepTimedOut
 			}
 		}
 	}
-	if timedOut = s.State == protocol.StepTimedOut; timedOut {
+	if timedOut = s.State == client.StepTimedOut; timedOut {
 		f.kind = timedOutStep
 	}
-	if slices.ContainsFunc(ended, func(x client.Step) bool { return x.State != protocol.StepDone }) {
+	if slices.ContainsFunc(ended, func(x client.Step) bool { return x.State != client.StepDone }) {
 		a.addFailure(f)
 	}
 	return ended, timedOut, nil
@@ -247,7 +247,7 @@ func (a *Attempt) unsent(name string, s *savedStep, children []Child, timeout ti
 		if keys[c.Key] {
 			return nil, a.Reject("two children of step %q have the key %q: give each its own", name, c.Key)
 		}
-		if keys[c.Key] = true; s.children[c.Key] == nil && s.State != protocol.StepTimedOut {
+		if keys[c.Key] = true; s.children[c.Key] == nil && s.State != client.StepTimedOut {
 			changes = append(changes, a.sending(protocol.AddChild, name, c))
 		}
 	}

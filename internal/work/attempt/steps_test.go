@@ -14,6 +14,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/backup"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
@@ -189,7 +190,7 @@ func TestSignals(t *testing.T) {
 		}
 		signal(ref, "early", "", false, client.ErrSignalTooEarly)
 		r.must(r.c.CreateGroupWith(r.ctx, "tasks", client.GroupOptions{}))
-		r.must(r.c.PauseGroup(r.ctx, "tasks", time.Second))
+		r.must(admin.PauseGroup(r.ctx, r.c, "tasks", time.Second))
 		r.work("tasks")
 		signal(ref, "early", "1", false, nil)
 		signal(ref, "early", "2", true, client.ErrSignalDiffers)
@@ -318,8 +319,8 @@ func awaitElsewhere(r *rig, child client.Message, timeout time.Duration) (parent
 func TestAParentResumesHoweverItsChildEnds(t *testing.T) {
 	for want, end := range map[string]func(r *rig, child client.JobRef) error{
 		"failed cancelled": func(r *rig, child client.JobRef) error { _, err := r.c.CancelJob(r.ctx, child); return err },
-		"a purge":          func(r *rig, _ client.JobRef) error { return r.c.PurgeTopic(r.ctx, "other") },
-		"failed dropped":   func(r *rig, _ client.JobRef) error { return r.c.DeleteTopic(r.ctx, "other") },
+		"a purge":          func(r *rig, _ client.JobRef) error { return admin.PurgeTopic(r.ctx, r.c, "other") },
+		"failed dropped":   func(r *rig, _ client.JobRef) error { return admin.DeleteTopic(r.ctx, r.c, "other") },
 		"start deadline":   func(*rig, client.JobRef) error { time.Sleep(10 * time.Second); return nil },
 	} {
 		t.Run(want, func(t *testing.T) {
@@ -446,7 +447,7 @@ func TestChildrenThatNothingAwaitsAreCancelledBeforeTheirFirstWorkerStarts(t *te
 	for name, abandon := range map[string]func(r *rig, parent client.JobRef){
 		"time-out": func(r *rig, parent client.JobRef) { r.wantEnd(parent, client.EndingDead, "timed_out") },
 		"cancel":   func(r *rig, parent client.JobRef) { r.c.CancelJob(r.ctx, parent) },
-		"purge":    func(r *rig, _ client.JobRef) { r.must(r.c.PurgeTopic(r.ctx, "tasks")) },
+		"purge":    func(r *rig, _ client.JobRef) { r.must(admin.PurgeTopic(r.ctx, r.c, "tasks")) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(r *rig) {

@@ -20,7 +20,7 @@ import (
 type Group struct {
 	Name string
 	// Stated has the rules that the code sets one by one, and All also those of its profile.
-	Stated, All client.GroupRules
+	Stated, All protocol.GroupRules
 	// Retries and Timeout are the largest of the worker's tasks.
 	Retries int
 	Timeout time.Duration
@@ -29,7 +29,7 @@ type Group struct {
 // Apply creates the group if it is missing, and otherwise has the broker apply the stated rules that are stricter. It
 // returns the rules that the group then has. It waits for a broker that is down until ctx ends. Any error other than that
 // of ctx is a final refusal.
-func (g Group) Apply(ctx context.Context, c *client.Client, log *slog.Logger) (current client.GroupRules, err error) {
+func (g Group) Apply(ctx context.Context, c *client.Client, log *slog.Logger) (current protocol.GroupRules, err error) {
 	if g.Stated.MaxFailures == 0 {
 		AllowRetries(&g.All, g.Retries)
 	}
@@ -48,7 +48,7 @@ func (g Group) Apply(ctx context.Context, c *client.Client, log *slog.Logger) (c
 		if err != nil && !errors.Is(err, client.ErrExists) {
 			return err
 		}
-		if stated != (client.GroupRules{}) {
+		if stated != (protocol.GroupRules{}) {
 			err := clienthook.Of(c).Call(ctx, protocol.OpStateRules, nil, &protocol.GroupRequest{Name: g.Name, Rules: stated}, nil)
 			if err != nil && !errors.Is(err, client.ErrUnsupported) {
 				return err
@@ -64,14 +64,14 @@ func (g Group) Apply(ctx context.Context, c *client.Client, log *slog.Logger) (c
 const MaxRetries = 253
 
 // AllowRetries raises the limit on failures in the rules of a new group, if it would end a job before its last retry.
-func AllowRetries(rules *client.GroupRules, retries int) {
+func AllowRetries(rules *protocol.GroupRules, retries int) {
 	if rules.MaxFailures != 0 {
 		rules.MaxFailures = max(rules.MaxFailures, uint8(retries+1))
 	}
 }
 
 // WarnAboutLimits logs if the current rules of the group end a job before its last retry, or an attempt before its timeout.
-func (g Group) WarnAboutLimits(log *slog.Logger, current client.GroupRules) {
+func (g Group) WarnAboutLimits(log *slog.Logger, current protocol.GroupRules) {
 	if int(current.MaxFailures) <= g.Retries {
 		log.Warn("the group allows fewer retries than a task asks for", "group", g.Name, "retries", g.Retries,
 			"max_failures", current.MaxFailures,
@@ -109,10 +109,10 @@ func isFinal(err error) bool {
 		return errors.Is(err, client.ErrClosed) || errors.Is(err, client.ErrInvalid)
 	}
 	switch e.Status {
-	case protocol.Invalid, protocol.TooLarge, protocol.NotAllowed, protocol.Unsupported:
+	case client.StatusInvalid, client.StatusTooLarge, client.StatusNotAllowed, client.StatusUnsupported:
 		return true
 	}
 	// A worker cannot run without its group, but it must not wait until there is room for a schedule or a setting.
 	optional := []protocol.Opcode{protocol.OpPutSchedule, protocol.OpPutTopic, protocol.OpCreateTopic, protocol.OpUpdateTopic, protocol.OpPutUniqueRules}
-	return slices.Contains(optional, e.Op) && (e.Status == protocol.LimitExceeded || e.Status == protocol.StoreFull)
+	return slices.Contains(optional, protocol.Opcode(e.Op)) && (e.Status == client.StatusLimitExceeded || e.Status == client.StatusStoreFull)
 }

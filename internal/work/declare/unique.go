@@ -97,7 +97,7 @@ func (k Keys) Retry(ctx context.Context, c *client.Client, log *slog.Logger) {
 
 func lacksRoom(err error) bool {
 	e, ok := errors.AsType[*client.StatusError](err)
-	return ok && (e.Status == protocol.LimitExceeded || e.Status == protocol.StoreFull)
+	return ok && (e.Status == client.StatusLimitExceeded || e.Status == client.StatusStoreFull)
 }
 
 // store makes one attempt. It looks first, because a user who may only consume is not allowed to change the topic.

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 func TestDropAffectsOnlyTheJobsThatTheFilterShowed(t *testing.T) {
@@ -31,7 +32,7 @@ func TestDropAffectsOnlyTheJobsThatTheFilterShowed(t *testing.T) {
 	b.shows("Drop 1 message?")
 	b.press("dialog", "Drop")
 	b.shows("dropped 1 message")
-	if _, _, err := w.Client.ShowDead(t.Context(), "cards", w.Failed[2]); !errors.Is(err, client.ErrNotDead) {
+	if _, _, err := admin.ShowDead(t.Context(), w.Client, "cards", w.Failed[2]); !errors.Is(err, client.ErrNotDead) {
 		t.Errorf("the job that the search found: %v", err)
 	}
 }

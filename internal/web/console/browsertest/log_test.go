@@ -1,11 +1,15 @@
 package browsertest
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/leasemq/leasemq/client/admin"
+)
 
 func TestActionsThatAreSummedUpTellHowMany(t *testing.T) {
 	w := startWork(t)
 	for range 300 {
-		if err := w.Client.ResumeGroup(t.Context(), "cards"); err != nil {
+		if err := admin.ResumeGroup(t.Context(), w.Client, "cards"); err != nil {
 			t.Fatal(err)
 		}
 	}

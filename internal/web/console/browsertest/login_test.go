@@ -8,7 +8,7 @@ import (
 
 	"github.com/chromedp/chromedp"
 
-	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 )
 
 // TestLogInForm: the page asks, shows what the user may see, and forgets it.
@@ -39,8 +39,8 @@ func TestLogInForm(t *testing.T) {
 func TestNextUserSeesNothingOfThePreviousOne(t *testing.T) {
 	w := startWork(t)
 	w.AddUsers()
-	right, err := client.ParseRight("look group:cards")
-	if err := errors.Join(err, w.Client.SetRights(t.Context(), "guest", right)); err != nil {
+	right, err := admin.ParseRight("look group:cards")
+	if err := errors.Join(err, admin.SetRights(t.Context(), w.Client, "guest", right)); err != nil {
 		t.Fatal(err)
 	}
 	b := openTab(t, w.URL)
@@ -119,9 +119,9 @@ func TestUserIsOfferedOnlyAllowedButtons(t *testing.T) {
 		}
 	}
 
-	look, err := client.ParseRight("look *")
-	manage, err2 := client.ParseRight("manage group:c?r*")
-	if err := errors.Join(err, err2, w.Client.SetRights(t.Context(), "guest", look, manage), w.Client.PauseGroup(t.Context(), "cards", 0)); err != nil {
+	look, err := admin.ParseRight("look *")
+	manage, err2 := admin.ParseRight("manage group:c?r*")
+	if err := errors.Join(err, err2, admin.SetRights(t.Context(), w.Client, "guest", look, manage), admin.PauseGroup(t.Context(), w.Client, "cards", 0)); err != nil {
 		t.Fatal(err)
 	}
 	b.open("")

@@ -5,11 +5,12 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 func TestOverviewShowsRetryingJobsAndUnreadTopics(t *testing.T) {
 	w := startWork(t)
-	slow := client.GroupRules{BackOffMinMs: 3_600_000, BackOffMaxMs: 3_600_000}
+	slow := protocol.GroupRules{BackOffMinMs: 3_600_000, BackOffMaxMs: 3_600_000}
 	if err := plumbing.UpdateGroup(t.Context(), w.Client, "cards", slow); err != nil {
 		t.Fatal(err)
 	}

@@ -66,7 +66,7 @@ func (j *stepJob) store(changes ...plumbing.StepChange) {
 func (j *stepJob) suspendIn(changes ...plumbing.StepChange) {
 	j.T.Helper()
 	j.store(changes...)
-	_, err := j.session.ChangeInvisible(j.T.Context(), []client.Change{{Delivery: j.held, Cause: protocol.CauseSuspended}})
+	_, err := j.session.ChangeInvisible(j.T.Context(), []client.Change{{Delivery: j.held, Cause: client.CauseSuspended}})
 	j.check(err)
 }
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/client/step"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
@@ -54,8 +55,8 @@ func (w *Work) FailTasks(group string, tags []string, reject bool) {
 // AddUsers makes ada, who may do everything, and guest, who may look.
 func (w *Work) AddUsers() {
 	w.T.Helper()
-	look, err := client.ParseRight("look *")
-	if err := errors.Join(err, w.Client.AddUser(w.T.Context(), "ada", "s3cret"), w.Client.AddUser(w.T.Context(), "guest", "gu3st", look)); err != nil {
+	look, err := admin.ParseRight("look *")
+	if err := errors.Join(err, admin.AddUser(w.T.Context(), w.Client, "ada", "s3cret", nil), admin.AddUser(w.T.Context(), w.Client, "guest", "gu3st", nil, look)); err != nil {
 		w.T.Fatal(err)
 	}
 }
@@ -229,7 +230,7 @@ func (w *Work) RunShop() (order17 client.MessageID) {
 		list, err := w.Client.Schedules(ctx, "tasks")
 		return err == nil && list[0].Sent > 0
 	})
-	if _, err := w.Client.PauseSchedule(ctx, "shop.refund"); err != nil {
+	if _, err := admin.PauseSchedule(ctx, w.Client, "shop.refund"); err != nil {
 		w.T.Fatal(err)
 	}
 	testwait.Until(w.T, "all jobs were tried", func() bool {

@@ -1,4 +1,4 @@
-package client
+package admin
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -50,9 +51,9 @@ func (s *ClusterStatus) Leader() Member {
 }
 
 // Cluster describes the cluster. A single broker has no members.
-func (c *Client) Cluster(ctx context.Context) (*ClusterStatus, error) {
+func Cluster(ctx context.Context, c *client.Client) (*ClusterStatus, error) {
 	var a protocol.ListMembersAnswer
-	if err := c.admin(ctx, protocol.OpListMembers, nil, nil, &a); err != nil {
+	if err := call(ctx, c, protocol.OpListMembers, nil, nil, &a); err != nil {
 		return nil, err
 	}
 	s := &ClusterStatus{
@@ -74,17 +75,16 @@ func (c *Client) Cluster(ctx context.Context) (*ClusterStatus, error) {
 	return s, nil
 }
 
-// Members returns the Members of Cluster.
-func (c *Client) Members(ctx context.Context) ([]Member, error) {
-	s, err := c.Cluster(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return s.Members, nil
-}
-
-// leaderPollEvery is how often TransferLead asks an old leader whether it still leads.
+// leaderPollEvery is how often a change of the cluster asks the leader whether it has taken effect.
 const leaderPollEvery = 10 * time.Millisecond
+
+// awaitNextPoll returns early if ctx ends, which the next request reports.
+func awaitNextPoll(ctx context.Context) {
+	select {
+	case <-time.After(leaderPollEvery):
+	case <-ctx.Done():
+	}
+}
 
 // TransferLead passes the lead to a node, or to the follower that has the most of the log if node is "". It returns the
 // old and the new leader when the new one has answered. They are equal if node leads already. Commits pause for up to
@@ -93,20 +93,20 @@ const leaderPollEvery = 10 * time.Millisecond
 // Errors: ErrInvalid if the node cannot lead or does not catch up, so that the old leader stays; ErrUnsupported from a
 // single broker; ErrNotAllowed without the right to manage everything; and ErrOutcomeUnknown if ctx ends after the
 // transfer has begun. It is also an error if another node than the named one wins the election.
-func (c *Client) TransferLead(ctx context.Context, node string) (from, to string, err error) {
-	s, err := c.Cluster(ctx)
+func TransferLead(ctx context.Context, c *client.Client, node string) (from, to string, err error) {
+	s, err := Cluster(ctx, c)
 	if err != nil {
 		return "", "", err
 	}
 	old := s.Leader()
 	// The old leader may close the connection before it answers.
-	if err := c.changeCluster(ctx, protocol.TransferLead, node); err != nil && !errors.Is(err, ErrOutcomeUnknown) {
+	if err := changeCluster(ctx, c, protocol.TransferLead, node); err != nil && !errors.Is(err, client.ErrOutcomeUnknown) {
 		return "", "", err
 	}
 	state := "no new leader has answered"
 	for {
-		if s, err = c.Cluster(ctx); err != nil {
-			return "", "", fmt.Errorf("%w: %s: %w", ErrOutcomeUnknown, state, err)
+		if s, err = Cluster(ctx, c); err != nil {
+			return "", "", fmt.Errorf("%w: %s: %w", client.ErrOutcomeUnknown, state, err)
 		}
 		switch now := s.Leader(); {
 		case now.Name == "": // the old leader is stepping down
@@ -118,7 +118,7 @@ func (c *Client) TransferLead(ctx context.Context, node string) (from, to string
 		default:
 			state = fmt.Sprintf("node %q still led when it last answered", old.Name)
 		}
-		pause(ctx, leaderPollEvery) // the next call reports the end of ctx
+		awaitNextPoll(ctx)
 	}
 }
 
@@ -127,11 +127,11 @@ func (c *Client) TransferLead(ctx context.Context, node string) (from, to string
 //
 // Errors: ErrInvalid if the node is the leader or no member, if no majority would be left, or if another change is
 // under way; ErrUnsupported from a single broker; ErrNotAllowed without the right to manage everything; and
-// ErrOutcomeUnknown, after which Members shows whether the node was removed.
-func (c *Client) RemoveMember(ctx context.Context, node string) error {
-	err := c.changeCluster(ctx, protocol.RemoveMember, node)
+// ErrOutcomeUnknown, after which Cluster shows whether the node was removed.
+func RemoveMember(ctx context.Context, c *client.Client, node string) error {
+	err := changeCluster(ctx, c, protocol.RemoveMember, node)
 	// A connection through the node itself may end before the answer.
-	if errors.Is(err, ErrOutcomeUnknown) && c.awaitRemoval(ctx, node) {
+	if errors.Is(err, client.ErrOutcomeUnknown) && awaitRemoval(ctx, c, node) {
 		return nil
 	}
 	return err
@@ -141,21 +141,22 @@ func (c *Client) RemoveMember(ctx context.Context, node string) error {
 const removalTimeout = 5 * time.Second
 
 // awaitRemoval reports whether the leader has listed the members without a node.
-func (c *Client) awaitRemoval(ctx context.Context, node string) bool {
+func awaitRemoval(ctx context.Context, c *client.Client, node string) bool {
 	ctx, cancel := context.WithTimeout(ctx, removalTimeout)
 	defer cancel()
 	for {
-		members, err := c.Members(ctx)
-		if len(members) > 0 && !slices.ContainsFunc(members, func(m Member) bool { return m.Name == node }) {
-			return true
-		}
-		if err != nil || !pause(ctx, leaderPollEvery) {
+		s, err := Cluster(ctx, c)
+		if err != nil {
 			return false
 		}
+		if len(s.Members) > 0 && !slices.ContainsFunc(s.Members, func(m Member) bool { return m.Name == node }) {
+			return true
+		}
+		awaitNextPoll(ctx)
 	}
 }
 
-func (c *Client) changeCluster(ctx context.Context, change protocol.ClusterChange, node string) error {
+func changeCluster(ctx context.Context, c *client.Client, change protocol.ClusterChange, node string) error {
 	r := protocol.ChangeClusterRequest{Change: change, Node: node}
-	return c.admin(ctx, protocol.OpChangeCluster, r.Validate(), &r, nil)
+	return call(ctx, c, protocol.OpChangeCluster, r.Validate(), &r, nil)
 }

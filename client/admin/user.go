@@ -1,21 +1,15 @@
-package client
+package admin
 
 import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"errors"
 	"slices"
 
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/internal/scramclient"
 	"github.com/leasemq/leasemq/protocol"
 	"github.com/xdg-go/scram"
-)
-
-var (
-	// ErrUserNotFound means that there is no such user.
-	ErrUserNotFound = errors.New("leasemq: user not found")
-	// ErrUserExists means that the user name is taken. Such an error also matches ErrExists.
-	ErrUserExists = errors.New("leasemq: user exists")
 )
 
 // UserRight allows actions on the topics and groups whose names match a pattern. ParseRight parses its text form.
@@ -34,9 +28,9 @@ type User struct {
 }
 
 // Users returns all users, sorted by name. The list is empty if the broker does not require a login.
-func (c *Client) Users(ctx context.Context) ([]User, error) {
+func Users(ctx context.Context, c *client.Client) ([]User, error) {
 	var a protocol.ListUsersAnswer
-	if err := c.admin(ctx, protocol.OpListUsers, nil, nil, &a); err != nil {
+	if err := call(ctx, c, protocol.OpListUsers, nil, nil, &a); err != nil {
 		return nil, err
 	}
 	var list []User
@@ -59,41 +53,47 @@ func (c *Client) Users(ctx context.Context) ([]User, error) {
 
 // AddUser creates a user. Once the first user exists, every client has to log in. The first user gets all rights
 // regardless of the rights argument, and can be created only from the broker's own machine. The password itself is
-// never sent.
+// never sent. limits may be nil.
 //
 // Errors: ErrUserExists, ErrNotAllowed, ErrInvalid.
-func (c *Client) AddUser(ctx context.Context, name, password string, rights ...UserRight) error {
-	return c.AddLimitedUser(ctx, name, password, nil, rights...)
+func AddUser(ctx context.Context, c *client.Client, name, password string, limits []UserLimit, rights ...UserRight) error {
+	secret, err := newSecret(password)
+	if err != nil {
+		return err
+	}
+	return putUser(ctx, c, &protocol.PutUserRequest{
+		Create: true, SetSecret: true, SetRights: true, Name: name, Secret: secret, Rights: rights, Limits: sortedLimits(limits),
+	})
 }
 
 // SetPassword changes a user's password. Users may change their own password, and their connections stay open. Setting
 // another user's password closes that user's connections and console logins.
 //
 // Errors: ErrUserNotFound, ErrNotAllowed, ErrInvalid.
-func (c *Client) SetPassword(ctx context.Context, name, password string) error {
+func SetPassword(ctx context.Context, c *client.Client, name, password string) error {
 	secret, err := newSecret(password)
 	if err != nil {
 		return err
 	}
-	return c.putUser(ctx, &protocol.PutUserRequest{SetSecret: true, Name: name, Secret: secret})
+	return putUser(ctx, c, &protocol.PutUserRequest{SetSecret: true, Name: name, Secret: secret})
 }
 
 // SetRights replaces all rights of a user. They apply at once, even to waiting pops.
 //
 // Errors: ErrUserNotFound; ErrNotAllowed; ErrInvalid if no remaining user could manage everything.
-func (c *Client) SetRights(ctx context.Context, name string, rights ...UserRight) error {
-	return c.putUser(ctx, &protocol.PutUserRequest{SetRights: true, Name: name, Rights: rights})
+func SetRights(ctx context.Context, c *client.Client, name string, rights ...UserRight) error {
+	return putUser(ctx, c, &protocol.PutUserRequest{SetRights: true, Name: name, Rights: rights})
 }
 
-func (c *Client) putUser(ctx context.Context, r *protocol.PutUserRequest) error {
-	return c.admin(ctx, protocol.OpPutUser, r.Validate(), r, nil)
+func putUser(ctx context.Context, c *client.Client, r *protocol.PutUserRequest) error {
+	return call(ctx, c, protocol.OpPutUser, r.Validate(), r, nil)
 }
 
 // DeleteUser deletes a user and fences the user's sessions. Deleting the last user turns logins off instead.
 //
 // Errors: ErrUserNotFound; ErrNotAllowed; ErrInvalid if no remaining user could manage everything.
-func (c *Client) DeleteUser(ctx context.Context, name string) error {
-	return c.admin(ctx, protocol.OpDeleteUser, nil, &protocol.NameRequest{Name: name}, nil)
+func DeleteUser(ctx context.Context, c *client.Client, name string) error {
+	return call(ctx, c, protocol.OpDeleteUser, nil, &protocol.NameRequest{Name: name}, nil)
 }
 
 const secretSaltBytes = 16
@@ -103,7 +103,7 @@ func newSecret(password string) (s protocol.UserSecret, err error) {
 	if password == "" {
 		return s, invalid(protocol.OpPutUser, "the password is empty")
 	}
-	c, err := newScram("any", password)
+	c, err := scramclient.New("any", password)
 	if err != nil {
 		return s, invalid(protocol.OpPutUser, "%v", err)
 	}
@@ -136,19 +136,8 @@ const (
 // call returns ErrThrottled.
 //
 // Errors: ErrUserNotFound, ErrNotAllowed, ErrInvalid.
-func (c *Client) SetLimits(ctx context.Context, name string, limits ...UserLimit) error {
-	return c.putUser(ctx, &protocol.PutUserRequest{Name: name, Limits: sortedLimits(limits)})
-}
-
-// AddLimitedUser is like AddUser, but creates the user with limits.
-func (c *Client) AddLimitedUser(ctx context.Context, name, password string, limits []UserLimit, rights ...UserRight) error {
-	secret, err := newSecret(password)
-	if err != nil {
-		return err
-	}
-	return c.putUser(ctx, &protocol.PutUserRequest{
-		Create: true, SetSecret: true, SetRights: true, Name: name, Secret: secret, Rights: rights, Limits: sortedLimits(limits),
-	})
+func SetLimits(ctx context.Context, c *client.Client, name string, limits ...UserLimit) error {
+	return putUser(ctx, c, &protocol.PutUserRequest{Name: name, Limits: sortedLimits(limits)})
 }
 
 func sortedLimits(limits []UserLimit) []UserLimit {

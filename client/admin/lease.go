@@ -1,4 +1,4 @@
-package client
+package admin
 
 import (
 	"cmp"
@@ -8,12 +8,14 @@ import (
 	"slices"
 	"time"
 
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/internal/answers"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 // Lease describes a leased message.
 type Lease struct {
-	ID     MessageID
+	ID     client.MessageID
 	Topic  string
 	Queue  int
 	Offset uint64
@@ -39,7 +41,7 @@ type Lease struct {
 	Suspect bool
 
 	// LastEnd is how the previous attempt ended. It is AttemptUnknown if there was none, or if it is not known.
-	LastEnd   AttemptEnd
+	LastEnd   client.AttemptEnd
 	LastError string // at most 255 bytes; may be empty
 
 	// Progress is the holder's latest note (Delivery.Progress), and ProgressAge is its age, or 0 if there is no note.
@@ -47,7 +49,7 @@ type Lease struct {
 	ProgressAge time.Duration
 }
 
-// LeaseOrder is a sort order for Client.Leases.
+// LeaseOrder is a sort order for Leases.
 type LeaseOrder string
 
 const (
@@ -77,10 +79,10 @@ type LeaseQuery struct {
 // list does not delay other clients. For a sorted list, it ranks all leases first and then fetches the top ones,
 // omitting those that have ended meanwhile. The iteration stops at the first error.
 //
-//	for lease, err := range c.Leases(ctx, "billing", client.LeaseQuery{HeldFor: 5 * time.Minute}) {
+//	for lease, err := range admin.Leases(ctx, c, "billing", admin.LeaseQuery{HeldFor: 5 * time.Minute}) {
 //
 // Errors: ErrGroupNotFound; ErrTopicNotFound.
-func (c *Client) Leases(ctx context.Context, group string, q LeaseQuery) iter.Seq2[*Lease, error] {
+func Leases(ctx context.Context, c *client.Client, group string, q LeaseQuery) iter.Seq2[*Lease, error] {
 	return func(yield func(*Lease, error) bool) {
 		compare, known := leaseOrders[q.Sort]
 		if !known || q.Max < 0 || q.HeldFor < 0 {
@@ -92,16 +94,16 @@ func (c *Client) Leases(ctx context.Context, group string, q LeaseQuery) iter.Se
 			Group: group, Topic: q.Topic, ConsumerID: q.ConsumerID, HeldMs: uint64(q.HeldFor.Milliseconds()), Max: protocol.MaxListLeases,
 		}
 		if compare != nil {
-			first, err := c.firstLeases(ctx, request, q.AnswerWithin, cmp.Or(q.Max, DefaultSortedLeases), compare)
+			first, err := firstLeases(ctx, c, request, q.AnswerWithin, cmp.Or(q.Max, DefaultSortedLeases), compare)
 			if err != nil {
 				yield(nil, err)
 				return
 			}
-			c.eachOf(ctx, request, q.AnswerWithin, first, yield)
+			eachOf(ctx, c, request, q.AnswerWithin, first, yield)
 			return
 		}
 		n := 0
-		for x, err := range c.leaseRows(ctx, request, q.AnswerWithin) {
+		for x, err := range leaseRows(ctx, c, request, q.AnswerWithin) {
 			if err != nil {
 				yield(nil, err)
 				return
@@ -122,11 +124,11 @@ var leaseOrders = map[LeaseOrder]func(a, b *protocol.Lease) int{
 }
 
 // askLeases asks for one page.
-func (c *Client) askLeases(ctx context.Context, request *protocol.ListLeasesRequest, within time.Duration) (*protocol.ListLeasesAnswer, error) {
-	ctx, cancel := answerWithin(ctx, within)
+func askLeases(ctx context.Context, c *client.Client, request *protocol.ListLeasesRequest, within time.Duration) (*protocol.ListLeasesAnswer, error) {
+	ctx, cancel := answers.Within(ctx, within)
 	defer cancel()
 	answer := new(protocol.ListLeasesAnswer)
-	return answer, c.admin(ctx, protocol.OpListLeases, request.Validate(), request, answer)
+	return answer, call(ctx, c, protocol.OpListLeases, request.Validate(), request, answer)
 }
 
 // leaseRow is a row of a page, together with its entries in the page's other lists.
@@ -137,22 +139,14 @@ type leaseRow struct {
 }
 
 func leaseRowAt(page *protocol.ListLeasesAnswer, i int) leaseRow {
-	return leaseRow{&page.Rows[i], slices.Contains(page.Suspects, uint16(i)), entryAt(page.Tags, i)}
-}
-
-// entryAt returns an entry of an optional list of an answer, or the zero value if the list is too short.
-func entryAt[T any](list []T, i int) (x T) {
-	if i < len(list) {
-		return list[i]
-	}
-	return x
+	return leaseRow{&page.Rows[i], slices.Contains(page.Suspects, uint16(i)), answers.EntryAt(page.Tags, i)}
 }
 
 // leaseRows yields the rows of all pages.
-func (c *Client) leaseRows(ctx context.Context, request protocol.ListLeasesRequest, within time.Duration) iter.Seq2[leaseRow, error] {
+func leaseRows(ctx context.Context, c *client.Client, request protocol.ListLeasesRequest, within time.Duration) iter.Seq2[leaseRow, error] {
 	return func(yield func(leaseRow, error) bool) {
 		for more := true; more; {
-			answer, err := c.askLeases(ctx, &request, within)
+			answer, err := askLeases(ctx, c, &request, within)
 			if err != nil {
 				yield(leaseRow{}, err)
 				return
@@ -168,8 +162,8 @@ func (c *Client) leaseRows(ctx context.Context, request protocol.ListLeasesReque
 }
 
 // firstLeases returns the first most leases in the order of compare. It ranks all leases, using brief rows.
-func (c *Client) firstLeases(
-	ctx context.Context, request protocol.ListLeasesRequest, within time.Duration, most int, compare func(a, b *protocol.Lease) int,
+func firstLeases(
+	ctx context.Context, c *client.Client, request protocol.ListLeasesRequest, within time.Duration, most int, compare func(a, b *protocol.Lease) int,
 ) ([]*protocol.Lease, error) {
 	var first []*protocol.Lease
 	cut := func() {
@@ -177,7 +171,7 @@ func (c *Client) firstLeases(
 		first = slices.Clip(first[:min(len(first), most)])
 	}
 	request.Brief = true
-	for x, err := range c.leaseRows(ctx, request, within) {
+	for x, err := range leaseRows(ctx, c, request, within) {
 		if err != nil {
 			return nil, err
 		}
@@ -190,13 +184,13 @@ func (c *Client) firstLeases(
 }
 
 // eachOf fetches and yields the full row of each lease in list, and skips leases that have ended.
-func (c *Client) eachOf(
-	ctx context.Context, request protocol.ListLeasesRequest, within time.Duration, list []*protocol.Lease, yield func(*Lease, error) bool,
+func eachOf(
+	ctx context.Context, c *client.Client, request protocol.ListLeasesRequest, within time.Duration, list []*protocol.Lease, yield func(*Lease, error) bool,
 ) {
 	request.Max = 1
 	for _, x := range list {
 		request.From = protocol.DeadMark{Sub: x.Sub, Queue: x.Queue, Offset: x.Offset}
-		answer, err := c.askLeases(ctx, &request, within)
+		answer, err := askLeases(ctx, c, &request, within)
 		if err != nil {
 			yield(nil, err)
 			return
@@ -213,20 +207,10 @@ func leaseOf(x leaseRow) *Lease {
 		SessionID: x.Session, ConsumerID: x.ConsumerID, ClientInfo: x.ClientInfo,
 		Held: time.Duration(x.HeldMs) * time.Millisecond, Left: time.Duration(x.LeftMs) * time.Millisecond, Renewals: int(x.Renewals),
 		Attempt: int(x.Attempt), Failures: int(x.Failures), Expiries: int(x.Expiries), SessionLosses: int(x.SessionLosses),
-		LastEnd: attemptEndOf(x.End), LastError: x.Error, Suspect: x.suspect,
+		LastEnd: client.AttemptEnd(answers.AttemptEnd(x.End)), LastError: x.Error, Suspect: x.suspect,
 		Progress: x.Progress, ProgressAge: time.Duration(x.ProgressMs) * time.Millisecond,
 	}
 }
-
-var (
-	// ErrNotLeased means that the message is not leased, or not under the given token. The *StatusError describes its
-	// state.
-	ErrNotLeased = errors.New("leasemq: no such lease")
-	// ErrReleased is the cause of a handler's cancellation when an operator released its lease (Client.ReleaseLease),
-	// or when the broker did so because the consumer was stalled (GroupOptions.OnStalled). Another worker will get the
-	// message. The cause also matches ErrLeaseLost.
-	ErrReleased = errors.New("leasemq: an operator or the broker released the lease")
-)
 
 // ChangedLease is a lease that was released or extended.
 type ChangedLease struct {
@@ -243,31 +227,31 @@ type ChangedLease struct {
 // token; 0 selects the current lease.
 //
 // Errors: ErrNotLeased; ErrMessageNotFound; ErrGroupNotFound; ErrOutcomeUnknown if the answer was lost.
-func (c *Client) ReleaseLease(ctx context.Context, group string, id MessageID, token uint64) (*ChangedLease, error) {
-	return c.changeLease(ctx, id, &protocol.ChangeLeaseRequest{Group: group, Token: token})
+func ReleaseLease(ctx context.Context, c *client.Client, group string, id client.MessageID, token uint64) (*ChangedLease, error) {
+	return changeLease(ctx, c, id, &protocol.ChangeLeaseRequest{Group: group, Token: token})
 }
 
 // ExtendLease adds time to the lease on a message, in whole milliseconds and at most 6 h. The holder is notified and
 // keeps its remaining renewals. Unless beyond is set, an extension past the group's limits fails with ErrRenewLimit.
 // The token and the other errors are the same as for ReleaseLease.
-func (c *Client) ExtendLease(ctx context.Context, group string, id MessageID, token uint64, by time.Duration, beyond bool) (*ChangedLease, error) {
+func ExtendLease(ctx context.Context, c *client.Client, group string, id client.MessageID, token uint64, by time.Duration, beyond bool) (*ChangedLease, error) {
 	if by <= 0 || by%time.Millisecond != 0 || by > protocol.MaxInvisibleMs*time.Millisecond {
 		return nil, invalid(protocol.OpChangeLease,
 			"cannot extend a lease by %v: must be whole milliseconds, at most %v", by,
 			protocol.MaxInvisibleMs*time.Millisecond)
 	}
-	return c.changeLease(ctx, id, &protocol.ChangeLeaseRequest{Group: group, Token: token, ExtendMs: uint32(by.Milliseconds()), Beyond: beyond})
+	return changeLease(ctx, c, id, &protocol.ChangeLeaseRequest{Group: group, Token: token, ExtendMs: uint32(by.Milliseconds()), Beyond: beyond})
 }
 
-func (c *Client) changeLease(ctx context.Context, id MessageID, r *protocol.ChangeLeaseRequest) (*ChangedLease, error) {
+func changeLease(ctx context.Context, c *client.Client, id client.MessageID, r *protocol.ChangeLeaseRequest) (*ChangedLease, error) {
 	if err := protocol.CheckExistingName("group", r.Group); err != nil {
-		return nil, refused(protocol.OpChangeLease, err)
+		return nil, invalid(protocol.OpChangeLease, "%v", err)
 	}
-	if err := c.placeOfLease(ctx, id, r); err != nil {
+	if err := placeOfLease(ctx, c, id, r); err != nil {
 		return nil, err
 	}
 	var a protocol.ChangeLeaseAnswer
-	if err := c.admin(ctx, protocol.OpChangeLease, r.Validate(), r, &a); err != nil {
+	if err := call(ctx, c, protocol.OpChangeLease, r.Validate(), r, &a); err != nil {
 		return nil, err
 	}
 	return &ChangedLease{
@@ -278,10 +262,10 @@ func (c *Client) changeLease(ctx context.Context, id MessageID, r *protocol.Chan
 
 // placeOfLease sets the topic, queue and offset of the message in r. If FindJob exceeds the broker's search limit,
 // it searches the group's leases instead.
-func (c *Client) placeOfLease(ctx context.Context, id MessageID, r *protocol.ChangeLeaseRequest) error {
-	m, err := c.findJob(ctx, JobRef{ID: id})
-	if e, ok := errors.AsType[*StatusError](err); ok && e.Status == protocol.LimitExceeded {
-		for x, err := range c.Leases(ctx, r.Group, LeaseQuery{}) {
+func placeOfLease(ctx context.Context, c *client.Client, id client.MessageID, r *protocol.ChangeLeaseRequest) error {
+	m, err := c.FindJob(ctx, client.JobRef{ID: id})
+	if e, ok := errors.AsType[*client.StatusError](err); ok && e.Status == client.StatusLimitExceeded {
+		for x, err := range Leases(ctx, c, r.Group, LeaseQuery{}) {
 			if err != nil {
 				return err
 			}
@@ -290,16 +274,13 @@ func (c *Client) placeOfLease(ctx context.Context, id MessageID, r *protocol.Cha
 				return nil
 			}
 		}
-		return &StatusError{Op: protocol.OpChangeLease, Status: protocol.NotLeased, Message: "the group has no lease of the message"}
+		return refusal(protocol.OpChangeLease, client.StatusNotLeased, "the group has no lease of the message")
 	}
 	if err != nil {
 		return err
 	}
-	if m.State != MessageQueued {
-		return &StatusError{
-			Op: protocol.OpChangeLease, Status: protocol.NotLeased,
-			Message: "the message is not leased: it is " + string(m.State),
-		}
+	if m.State != client.MessageQueued {
+		return refusal(protocol.OpChangeLease, client.StatusNotLeased, "the message is not leased: it is "+string(m.State))
 	}
 	r.Topic, r.Queue, r.Offset = m.Topic, uint16(m.Queue), m.Offset
 	return nil
