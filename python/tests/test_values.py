@@ -17,7 +17,7 @@ from decimal import Decimal
 from fractions import Fraction
 from ipaddress import IPv4Address
 from pathlib import PurePosixPath
-from typing import Annotated, Any, Literal, NamedTuple, Union
+from typing import Annotated, Any, Literal, NamedTuple, TypeVar, Union
 from uuid import UUID, uuid4
 
 import pydantic
@@ -32,7 +32,7 @@ from typing_extensions import TypedDict
 import leasemq
 from leasemq import step
 from leasemq._schema import Schemas
-from leasemq._stepvalues import codec_of_type, decode_saved, encode
+from leasemq._stepvalues import codec_of_function, codec_of_type, decode_saved, encode
 from leasemq.testing import inline
 
 NOW = datetime(2026, 12, 27, 1, 30, tzinfo=UTC)
@@ -152,6 +152,14 @@ class Entry(TypedDict):
     data: object
 
 
+class Chat(TypedDict):
+    content: str | Iterable[Entry]
+
+
+class Prompt(pydantic.BaseModel):
+    content: str | Iterable[Entry]
+
+
 @dataclass
 class Cached:
     rows: Annotated[int | None, Field(exclude=True)] = None
@@ -160,6 +168,12 @@ class Cached:
 @dataclass
 class Paid:
     cents: int
+
+
+@dataclass
+class Charged:
+    cents: int
+    warning: str | None = None
 
 
 @dataclass
@@ -228,6 +242,15 @@ class OtherRow(NamedTuple):
         (Iterable[Loose], [Loose(data=[1], more=[2])]),
         (Row, OtherRow(Total(), Decimal(1))),
         (dict[str, Iterable[date]], {"a": [NOW.date()]}),
+        (str | Iterable[Entry], "hello"),
+        (str | Iterable[Entry], [{"data": 1}]),
+        (Iterable[Chat], [{"content": "hello"}, {"content": [{"data": 1}]}]),
+        (Prompt, Prompt(content="hello")),
+        (Iterable[str] | str, "ab"),
+        (Iterable[str] | Mapping[str, int], {"a": 1}),
+        (Iterable[PurePosixPath] | PurePosixPath, PurePosixPath("ab")),
+        (User | Iterable[str], User()),
+        (Iterable[str] | UUID, UUID(int=1)),
     ],
 )
 def test_the_value_arrives_equal(carry, annotation, value):
@@ -278,11 +301,16 @@ class Word:
         (dict[str | int, int], {"1": 1, 1: 2}, ": an entry would be lost"),
         (dict[Mixed, int], {Mixed.TEXT: 1, Mixed.NUMBER: 2}, ": an entry would be lost"),
         (dict[float, int], {float("nan"): 1, float("nan"): 2}, ": an entry would be lost"),
-        (Iterable[str] | Mapping[str, int], {"a": 1}, ": the dict would arrive as list"),
-        (Iterable[str] | str, "ab", ": the str would arrive as list"),
-        (Iterable[PurePosixPath] | PurePosixPath, PurePosixPath("ab"), ": the PurePosixPath would arrive as list"),
-        (User | Iterable[str], User(), ": the User would arrive as list"),
-        (Iterable[str] | UUID, UUID(int=1), ": the UUID would arrive as list"),
+        (dict[str, str | Decimal], {"total": Decimal("3.50")}, ".total: the Decimal would arrive as str"),
+        (Days, Days({"a": date.min}), ".root.a: the date would arrive as str"),
+        (PurePosixPath | str, "x/y", ": the str would arrive as PurePosixPath"),
+        (str | PurePosixPath, PurePosixPath("x"), ": the PurePosixPath would arrive as str"),
+        (datetime | str, NOW.isoformat(), ": the str would arrive as datetime"),
+        (set[str | date], {date.min}, ": .* would arrive as"),
+        (dict[str | int, int], {1: 2}, ": the int would arrive as str"),
+        (Iterable[float] | Iterable[Decimal], [Decimal("0.33")], ".0: the Decimal would arrive as float"),
+        (Iterable[str] | set[date], {date.min}, ": the set would arrive as list"),
+        (User | dict, {"name": "Bo"}, ": the dict would arrive as User"),
         (dict[str, Iterable[str] | list[bytes]], {"a": [b"a"]}, ".a.0: the bytes would arrive as str"),
         (dict[str, int], dict.fromkeys(["caf\udce8", "caf\udce9"], 1), ": an entry would be lost"),
         (set[str | Decimal], {"1", Decimal(1)}, ".* would arrive"),
@@ -311,12 +339,6 @@ def test_an_error_names_the_field_that_would_change(carry, annotation, value, sa
 HARMLESS_CHANGES = [
     (User, Admin(name="Bo"), User(name="Bo")),
     (list[User | int], [Login()], [User()]),
-    (dict[str, str | Decimal], {"currency": "EUR", "total": Decimal("3.50")}, {"currency": "EUR", "total": "3.50"}),
-    (Days, Days({"a": date.min}), Days({"a": "0001-01-01"})),
-    (PurePosixPath | str, "x/y", PurePosixPath("x/y")),
-    (datetime | str, NOW.isoformat(), NOW),
-    (set[str | date], {date.min}, {"0001-01-01"}),
-    (dict[str | int, int], {1: 2}, {"1": 2}),
     (Contact, Contact("Ada@example.com"), Contact("ada@example.com")),
     (Subscriber, Subscriber("Ada@example.com"), Subscriber("ada@example.com")),
     (Account, Account(), Account(user_name="ada")),
@@ -344,8 +366,6 @@ def test_an_argument_must_also_keep_its_type(annotation, value):
         (Iterable[int], ["1"], [1]),
         (Iterable[Paid], [{"cents": 7}], [Paid(7)]),
         (Iterable[Any], [date.min], ["0001-01-01"]),
-        (Iterable[float] | Iterable[Decimal], [Decimal("0.33")], [0.33]),
-        (Iterable[str] | set[date], {date.min}, ["0001-01-01"]),
         (time, time(tzinfo=timezone(timedelta(seconds=61))), time(tzinfo=timezone(timedelta(seconds=60)))),
     ],
 )
@@ -518,15 +538,63 @@ def test_a_dict_for_a_model_is_not_taken_for_a_renamed_field(annotation, value, 
     assert seen == [received, received]
 
 
-def test_a_stored_dict_still_shows_a_rename_and_a_result_keeps_its_other_keys():
+def test_a_saved_dict_still_shows_a_rename_and_a_result_keeps_its_other_keys():
     codec, given = codec_of_type(Member), {"id": 1, "etag": "x"}
     saved, result = encode(codec, given), codec.encode_result(given)
-    assert result == b'{"id":1,"nick":null,"etag":"x"}'
+    assert result == b'{"id":1,"etag":"x"}'
     grown = dataclasses.make_dataclass("Grown", [("age", int, 0)], bases=(Member,))
     assert decode_saved(codec_of_type(grown), saved) == grown(1)
-    for data in (saved, result):
-        with pytest.raises(ValueError, match="lacks 'number'"):
-            decode_saved(codec_of_type(dataclasses.make_dataclass("Member", [("number", int, 0)])), data)
+    with pytest.raises(ValueError, match="lacks 'number'"):
+        decode_saved(codec_of_type(dataclasses.make_dataclass("Member", [("number", int, 0)])), saved)
+
+
+def test_a_parent_reads_the_result_of_its_child_as_a_waiter_does():
+    app, other_program = leasemq.App(), leasemq.App()
+
+    @other_program.task(name="charge", topic="billing")
+    def serve() -> dict:
+        return {"cents": 5, "currency": "EUR"}
+
+    @app.remote_task("charge", topic="billing")
+    def charge() -> Charged: ...
+
+    @app.task(steps=True)
+    def parent() -> Charged:
+        return step.call("charge", charge.message())
+
+    with inline(app, other_program):
+        assert parent.send().wait() == charge.send().wait() == Charged(5)
+
+
+T = TypeVar("T")
+SomeUser = TypeVar("SomeUser", bound=User)
+
+
+class Box[Item](pydantic.BaseModel):
+    item: Item
+
+
+@pytest.mark.parametrize("carry", [as_argument, as_result, as_step_value])
+@pytest.mark.parametrize(
+    ("annotation", "kept", "changed"),
+    [
+        (T, {"a": [1]}, Paid(7)),
+        (list[T] | None, ["a"], [NOW]),
+        (SomeUser, User(), Admin()),
+        (Box[T], Box[T](item=1), Box[T](item=Decimal(1))),
+    ],
+)
+def test_the_value_of_a_type_variable_keeps_its_type_or_is_refused(carry, annotation, kept, changed):
+    assert carry(annotation, kept) == kept
+    with pytest.raises((TypeError, ValueError, leasemq.Error), match=r"would arrive as|level: unknown"):
+        carry(annotation, changed)
+
+
+def test_a_step_finds_a_type_parameter_that_is_written_as_text():
+    def first[Item](items: list[Item]) -> "Item":  # noqa: UP037
+        return items[0]
+
+    assert codec_of_function(first).encode_result(1) == b"1"
 
 
 @pytest.mark.parametrize("carry", [as_result, as_step_value])
@@ -775,10 +843,12 @@ class Long(Short):
     b: int
 
 
-@both_ways
-def test_a_key_that_only_a_later_member_of_a_union_has_is_not_dropped(carry):
-    with pytest.raises((ValueError, leasemq.NoResult), match=r"value\.0\.b: unknown|result\.0 .* of the union"):
-        carry(Iterable[Short] | list[Long], [{"a": 1, "b": 2}])
+@pytest.mark.parametrize("annotation", [Iterable[Short] | list[Long], list[Short | dict]])
+def test_a_key_that_only_a_later_member_of_a_union_has_is_not_dropped(annotation):
+    value = [{"a": 1, "b": 2}]
+    assert as_argument(annotation, value) == value
+    with pytest.raises(leasemq.NoResult, match=r"result\.0 would lose a key"):
+        as_result(annotation, value)
 
 
 @dataclass
@@ -1119,7 +1189,7 @@ def test_any_value_arrives_whole_or_an_error_names_its_field(carry, name, data):
         except (TypeError, ValueError, leasemq.NoResult) as error:
             assert name in str(error).partition(": ")[2].removeprefix("cannot send the arguments")
         else:
-            if types & {"union", "any"} and (name == "result" or types & {"generator", "set", "frozenset"}):
+            if "any" in types and types & {"generator", "set", "frozenset"}:
                 assert count_leaves(comparable(received)) == count_leaves(comparable(value))
             else:
                 assert comparable(received) == comparable(value)

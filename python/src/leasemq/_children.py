@@ -16,7 +16,6 @@ from ._message import UNSTATED_PRIORITY, Message, Sent, milliseconds, to_bytes, 
 from ._sender import history, jobwire, wire
 from ._sender.sender import Sender
 from ._steps import MAX_NAME_BYTES, Exchange, Line, OnReply, Steps
-from ._stepvalues import decode_saved
 from ._task import TaskMessage
 
 MAX_CHILDREN = 10_000
@@ -198,7 +197,7 @@ def outcome_of(steps: Steps, name: str, key: str, child: TaskMessage[Any], ended
     what = f"step {name!r}: the child {key!r}" if key else f"step {name!r}: the job of {task}"
     if ended["state"] == "done":
         try:
-            return decode_saved(task.codec, data_of(ended))
+            return task.codec.decode_result(data_of(ended))
         except Exception as error:  # the application's validators can raise anything
             if ended.get("data") or ended.get("data_base64"):
                 why = f"the result of the job {id} of step {name!r} does not fit {task}: {error}"

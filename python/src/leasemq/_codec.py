@@ -17,7 +17,7 @@ from pydantic_core import PydanticSerializationError, SchemaSerializer, SchemaVa
 from typing_extensions import TypedDict
 
 from ._compare import MASK, PLAIN, SEQUENCES, Items, describe, error_of, find_changes, find_generated, refuse_unwritable
-from ._iterators import IteratorReader, Models, with_item_writers
+from ._iterators import IteratorReader, Models, with_item_writers, with_lists_in_unions
 from ._jsonrepair import JsonRepair
 from ._message import to_json
 from ._schema import Place, Schemas, with_stamps_read
@@ -72,26 +72,24 @@ class Codec:
             self._check_result(given, data, losses)
         if losses:
             raise TypeError(losses[0])
-        if data.count(b"{") > 1 and fields.has_misfit(given):
+        if is_step and data.count(b"{") > 1 and fields.has_misfit(given):
             with contextlib.suppress(Exception):  # its reader reports what does not convert
-                data = self._unlike_renamed(encoded, data, is_step)
+                data = self._unlike_renamed(encoded, data)
         return data.removeprefix(b'{"result":').removesuffix(b"}")
 
-    def _unlike_renamed(self, encoded: dict[str, Any], data: bytes, is_step: bool) -> bytes:
+    def _unlike_renamed(self, encoded: dict[str, Any], data: bytes) -> bytes:
         """Returns JSON for the same value that refuse_renamed_field accepts, such as for a dict in place of a model.
 
-        A step drops its unknown keys, so its type can still gain fields. A result gets the missing defaults instead,
-        because another program may read those keys. Either uses the other form if its own would change the value.
+        It drops the unknown keys, so that the type can still gain fields. If that would change the value, it adds the
+        missing defaults instead.
         """
         fields = self._result
         if not fields.unknown_field(data):
             return data
         decoded = fields.received(data)
         again = fields.encode(decoded)
-        if not is_step and not any(_added_keys(encoded, again, "")):
-            return data
         generated = fields.changed_paths(decoded, fields.received(data))
-        for adds_keys in (not is_step, is_step):
+        for adds_keys in (False, True):
             with contextlib.suppress(Exception):  # the application's validators can raise anything
                 other = fields.write(_with_keys_of(encoded, again, adds_keys))
                 if fields.changed_paths(decoded, fields.received(other)) <= generated:
@@ -137,11 +135,12 @@ class _Fields:
 
     def __init__(self, fields: dict[str, Any], is_result: bool) -> None:
         unknown: Literal["forbid", "ignore"] = "ignore" if is_result else "forbid"
-        self._is_result = is_result
         self._adapter = _new_adapter(fields, _CONFIG | {"extra": unknown})
         schemas = Schemas(self._adapter.core_schema)
         parts = schemas.parts
-        self._places = {name: Place.of_field(name, schemas, is_result) for name in fields}
+        # A type variable promises the type of the value itself, so such a result is compared like an argument.
+        self._is_exact = not is_result or any(map(_has_type_variable, fields.values()))
+        self._places = {name: Place.of_field(name, schemas, in_result=not self._is_exact) for name in fields}
         # Models ignore unknown fields by default. The override would also reach a model that is meant to keep them.
         self._unknown = None if any(_keeps_unknown_fields(part) for part in parts) else unknown
         kinds = {part["type"] for part in parts}
@@ -155,10 +154,13 @@ class _Fields:
         with_stamps = with_stamps_read(schemas) if is_result else None
         self._repair = JsonRepair(Schemas(with_stamps) if with_stamps else schemas)
         self.mark_seconds = self._repair.mark_seconds
-        self._allows_changes = bool(with_stamps) or (
-            schemas.allow_changes() or schemas.have_bytes_outside_models() or self._repair.has_unreadable_keys
+        self._allows_changes = (
+            self._is_exact
+            or bool(with_stamps)
+            or (schemas.allow_changes() or schemas.have_bytes_outside_models() or self._repair.has_unreadable_keys)
         )
-        self._validate_json = (_new_validator(with_stamps) if with_stamps else self._adapter.validator).validate_json
+        changed = with_lists_in_unions(Schemas(with_stamps) if with_stamps else schemas) or with_stamps
+        self._validator = _new_validator(changed) if changed else self._adapter.validator
 
     def can_change(self, data: bytes) -> bool:
         """Reports whether this JSON can arrive with another meaning. Masked secrets and replaced text leave marks."""
@@ -180,7 +182,7 @@ class _Fields:
     def check(self, values: dict[str, Any]) -> dict[str, Any]:
         """Returns the validated values. It omits those with an Iterable whose items the receiver has to convert."""
         try:
-            checked = self._adapter.validate_python(self._unread(values), strict=True, by_alias=False, by_name=True)
+            checked = self._validator.validate_python(self._unread(values), strict=True, by_alias=False, by_name=True)
         except pydantic.ValidationError as error:
             raise error_of(error) from None
         fitting: dict[str, Any] = {}
@@ -215,7 +217,7 @@ class _Fields:
 
     def decode(self, data: bytes, kind: type[list[Any]] = list) -> dict[str, Any]:
         try:
-            values = self._validate_json(self._repair(data), extra=self._unknown)
+            values = self._validator.validate_json(self._repair(data), extra=self._unknown)
             return self.read_iterators(values, kind, models="skip")  # a model stays as its class has built it
         except pydantic.ValidationError as error:
             raise ValueError(describe(error)) from None
@@ -240,7 +242,7 @@ class _Fields:
 
     def unknown_field(self, data: bytes) -> str:
         try:
-            self._validate_json(self._repair(data), extra="forbid" if self._unknown else None)
+            self._validator.validate_json(self._repair(data), extra="forbid" if self._unknown else None)
         except pydantic.ValidationError as error:
             for problem in error.errors():
                 if problem["type"] in ("extra_forbidden", "unexpected_keyword_argument"):
@@ -267,22 +269,24 @@ class _Fields:
         ``checked`` is what check has returned.
         """
         for name, value in given.items():
-            error = self._refusal(name, checked[name], received, data, losses) if name in checked else None
+            place = self._places[name]
+            valid = place.as_valid() if name in checked else place
+            error = self._refusal(valid, checked[name], received, data, losses) if name in checked else None
             # A serializer can undo a validator, as in Base64Bytes, so the value may arrive as it was given.
-            if error and (not self._may_arrive_as_given or self._refusal(name, value, received, data, losses)):
+            if error and (not self._may_arrive_as_given or self._refusal(valid, value, received, data, losses)):
                 raise error
             # The first validation, here or at the receiver, can choose the wrong member of a union too.
-            for change in find_changes(self._places[name], value, checked.get(name, received.get(name))):
+            for change in find_changes(place, value, checked.get(name, received.get(name))):
                 if change.loss:
                     losses.append(change.loss)
                 if change.error and not (name in checked and change.path.is_in_validator()):
                     raise change.error
 
     def _refusal(
-        self, name: str, sent: object, received: dict[str, Any], data: bytes, losses: list[str]
+        self, place: Place, sent: object, received: dict[str, Any], data: bytes, losses: list[str]
     ) -> Exception | None:
-        place = self._places[name]
-        changes = list(find_changes(place, sent, received.get(name), exact=not self._is_result))
+        name = str(place)
+        changes = list(find_changes(place, sent, received.get(name), exact=self._is_exact))
         if errors := [change.error for change in changes if change.error]:
             return errors[0]
         losses += [change.loss for change in changes if change.loss]
@@ -358,6 +362,13 @@ def _is_optional(annotation: object) -> bool:
     if origin is typing.Annotated:
         return _is_optional(members[0])
     return origin in (typing.Union, UnionType) and NoneType in members
+
+
+def _has_type_variable(annotation: object) -> bool:
+    parts = annotation if isinstance(annotation, list) else typing.get_args(annotation)
+    # Model[T] is a class, and has no arguments.
+    is_open_model = getattr(annotation, "__pydantic_generic_metadata__", {}).get("parameters")
+    return isinstance(annotation, typing.TypeVar) or bool(is_open_model) or any(map(_has_type_variable, parts))
 
 
 def _is_generator(annotation: object) -> bool:

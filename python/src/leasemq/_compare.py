@@ -10,7 +10,7 @@ import math
 import re
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Set
-from datetime import date, time, timedelta
+from datetime import date, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import partial
@@ -86,10 +86,7 @@ def find_changes(path: Place, sent: Any, received: Any, exact: bool = False) -> 
     elif error := _loss_of(path, sent, received):
         yield Change(path, error, is_garbled=is_garbled)
     elif type(sent) is not type(received) and (
-        is_garbled
-        or _is_mistaken(path, sent, received)
-        or _is_rewritten(path, sent, received)
-        or (exact and not _is_interchangeable(path, sent, received))
+        is_garbled or _is_mistaken(path, sent, received) or (exact and not _is_interchangeable(path, sent, received))
     ):
         old, new = ("list" if isinstance(value, Items) else type(value).__name__ for value in (sent, received))
         yield Change(path, TypeError(f"{path}: the {old} would arrive as {new}; {_EXACT}"), is_garbled=is_garbled)
@@ -165,7 +162,8 @@ def _compare_entries(path: Place, sent: Any, received: Any, exact: bool) -> Iter
             yield Change(path, TypeError(f"{path}: an entry would be lost; two keys have the same text in JSON"))
         # pydantic chooses an Iterable from a union without reading its items, so it can choose a smaller TypedDict.
         loses_typed_key = any(key not in received and not path.value(key).is_untyped() for key in sent)
-        if loses_typed_key and path.has("typed-dict") and path.is_union() and path.is_in_iterable():
+        fits_larger_member = path.has("dict") or (loses_typed_key and path.is_in_iterable())
+        if path.has("typed-dict") and path.is_union() and fits_larger_member:
             yield Change(path, ValueError(f"{path} would lose a key by arriving as another member of the union"))
         is_filtered = not (loses_typed_key or path.has("dict")) if path.is_union() else path.is_in_validator()
         yield Change(path, may_be_normalized=not exact and is_filtered)
@@ -248,36 +246,20 @@ def _describe_garbling(sent: object) -> str:
     return "would be read as base64" if isinstance(sent, str) else "would arrive as base64 text"
 
 
-def _is_rewritten(path: Place, sent: object, received: object) -> bool:
-    """Reports whether another member of a union takes a str or a URL and changes its text, as Path does with "//"."""
-    keeps_meaning = (str, date, time, timedelta, pydantic.AnyUrl, *_SECRETS)
-    has_own_rule = (bytes, Number, Items, Iterator, pydantic.RootModel)
-    if isinstance(received, keeps_meaning + has_own_rule):
-        return False
-    fits = path.has_str() if isinstance(sent, str) else isinstance(sent, pydantic.AnyUrl) and path.has("url")
-    return fits and path.is_union() and _json(sent) != _json(received)
-
-
 def _is_mistaken(path: Place, sent: Any, received: Any) -> bool:
     """Reports whether a value arrives as a type that means something else. A result that does not fit is converted."""
-    if isinstance(received, Items) and (_is_record(sent) or not isinstance(sent, Iterable)):
-        return path.is_union()  # only the keys or the characters of its JSON arrive
-    is_ambiguous = path.is_union() and path.has_type_of(sent)
-    if isinstance(sent, type(received)) or (path.in_result and not is_ambiguous):
+    if isinstance(sent, type(received)) and (_is_record(sent) or sent == received):
+        return False
+    if path.is_union() and (path.is_valid or path.has_type_of(sent)):
+        # Named tuples of different types can be equal.
+        return not _is_interchangeable(path, sent, received) or (hasattr(sent, "_fields") and _is_named(received))
+    if path.in_result:
         return False
     if _is_named(sent) and _is_named(received):
-        if sent == received:  # as named tuples of different types can be
-            return is_ambiguous and isinstance(sent, tuple)
-        return is_ambiguous or (_is_record(sent) and not _is_built_from(received, sent))
+        return sent != received and _is_record(sent) and not _is_built_from(received, sent)
     if isinstance(received, bytes):
         return bool(sent != received)
-    if isinstance(sent, bytes) and isinstance(received, str):
-        return sent != received.encode()
-    if isinstance(received, date | timedelta):  # pydantic reads a number, or a time of day, as seconds
-        return is_ambiguous and re.fullmatch(r"[-+]?[\d.:]+", str(sent)) is not None
-    if isinstance(received, Number):
-        return is_ambiguous and isinstance(sent, str) and sent != str(received)
-    return is_ambiguous and isinstance(received, Items) and isinstance(sent, Mapping | str | bytes)
+    return isinstance(sent, bytes) and isinstance(received, str) and sent != received.encode()
 
 
 def _is_built_from(model: object, source: object) -> bool:

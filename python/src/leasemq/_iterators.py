@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import copy
 import dataclasses
+import typing
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Literal
 
 import pydantic
-from pydantic_core import SchemaValidator, core_schema
+from pydantic_core import PydanticKnownError, SchemaValidator, core_schema
 
 from ._compare import PLAIN, SEQUENCES, Items, Replay, error_of, field_names
-from ._schema import NOT_SCHEMAS, Place, Schema
+from ._schema import Place, Schema, Schemas, rewrite
 
 _LAZY_ITEMS = type(SchemaValidator(core_schema.generator_schema()).validate_python(()))  # pydantic does not export it
 
@@ -106,15 +107,33 @@ class IteratorReader:
         return new
 
 
-def with_item_writers(schema: Any) -> Any:
+def with_lists_in_unions(schemas: Schemas) -> Any:
+    """Returns a schema in which an Iterable in a union does not take the values of the other members, or None.
+
+    pydantic takes a str, a dict or a model for an Iterable without looking at its items.
+    """
+    members = schemas.alternatives(part for part in schemas.parts if part["type"] == "union")
+    iterables = {id(member) for member in members if member["type"] == "generator"}
+
+    def change(old: Schema, new: dict[str, Any]) -> Schema:
+        if id(old) not in iterables:
+            return new
+        ref, inner = new.pop("ref", None), typing.cast(Any, new)
+        in_python = core_schema.no_info_before_validator_function(_refuse_other_members, inner)
+        return core_schema.json_or_python_schema(inner | {"type": "list"}, in_python, ref=ref)
+
+    return rewrite(schemas.root, change) if iterables else None
+
+
+def _refuse_other_members(value: object) -> object:
+    if isinstance(value, str | bytes | Mapping | pydantic.BaseModel):
+        raise PydanticKnownError("list_type")
+    return value
+
+
+def with_item_writers(schema: Schema) -> Any:
     """Returns a copy of a core schema in which _writing_items has changed the schema of each Iterable."""
-    if isinstance(schema, list | tuple):
-        return type(schema)(map(with_item_writers, schema))
-    if not isinstance(schema, dict):
-        return schema
-    kept = NOT_SCHEMAS if isinstance(schema.get("type"), str) else ()
-    new = {key: value if key in kept else with_item_writers(value) for key, value in schema.items()}
-    return _writing_items(new) if schema.get("type") == "generator" else new
+    return rewrite(schema, lambda old, new: _writing_items(new) if old.get("type") == "generator" else new)
 
 
 def _writing_items(schema: dict[str, Any]) -> Schema:

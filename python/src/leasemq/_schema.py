@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
@@ -47,6 +48,17 @@ class Schemas:
         seen = {} if seen is None else seen
         return [each for schema in schemas for each in self._unwrap(schema, seen)]
 
+    def members(self, schemas: Iterable[Schema]) -> list[Schema]:
+        """Is like alternatives, but counts a type with several forms, such as Path, as one."""
+        layers: dict[int, Schema] = {}
+        found = self.alternatives(schemas, layers)
+        for layer in reversed(layers.values()):
+            if "lax_schema" in layer or "json_schema" in layer:
+                forms: dict[int, Schema] = {}
+                self.alternatives([layer], forms)
+                found = [each for each in found if id(each) not in forms] + [layer]
+        return found
+
     def _unwrap(self, schema: Schema, seen: dict[int, Schema]) -> Iterator[Schema]:
         if id(schema) in seen:
             return
@@ -78,12 +90,19 @@ class Place:
         self._path, self._all, self._find, self.in_result = path, schemas, find, in_result
         self._found: list[Schema] | None = None
         self._parent: Place | None = None
+        self.is_valid = False  # the values here are known to fit the annotation
         self._owner: object = None  # the model or dataclass, if this is the place of one of its fields
 
     @classmethod
     def of_field(cls, name: str, schemas: Schemas, in_result: bool) -> Place:
         """Returns the place of a field of the TypedDict that ``schemas`` describe."""
         return cls(name, schemas, lambda: _of_key(schemas.alternatives([schemas.root]), name), in_result)
+
+    def as_valid(self) -> Place:
+        """Returns this place for a value that has passed validation."""
+        place = copy.copy(self)
+        place.is_valid = True
+        return place
 
     def __str__(self) -> str:
         return self._path
@@ -97,14 +116,17 @@ class Place:
         return any(schema["type"] == schema_type for schema in self._schemas())
 
     def has_type_of(self, value: object) -> bool:
-        """Reports whether the annotation names the class of the value here, or a base of it."""
+        """Reports whether the annotation names the value here, or its class, or a base of that."""
+        members = self._all.members(self._find())
+        if any(
+            type(value) is type(each) and value == each for member in members for each in member.get("expected", ())
+        ):
+            return True
+        if type(value) is str:  # a type that is read from a str, such as Path, has that schema too
+            return any(member["type"] == "str" for member in members)
         named = [layer.get("cls") or layer.get("function") or layer["type"] for layer in self._layers()]
+        named += ["dict"] * ("typed-dict" in named)
         return any(base in named or base.__name__.lower() in named for base in type(value).__mro__)
-
-    def has_str(self) -> bool:
-        """Reports whether the annotation names str here, and not only a type that is read from one, as Path is."""
-        sources = self._all.alternatives(s for s in self._all.parts if "lax_schema" in s or "json_schema" in s)
-        return any(s["type"] == "str" and id(s) not in map(id, sources) for s in self._schemas())
 
     def has_one_way_alias(self, name: str) -> bool:
         """Reports whether a field of the dataclass at this place is written and read under different names."""
@@ -120,8 +142,9 @@ class Place:
         return any("serialization" in layer for layer in self._layers())
 
     def is_in_validator(self) -> bool:
-        """Reports whether a function validates this place, or a place around it."""
-        is_here = any(layer["type"].startswith("function") for layer in self._layers())
+        """Reports whether a function of the application validates this place, or a place around it."""
+        functions = (layer["function"]["function"] for layer in self._layers() if layer["type"].startswith("function"))
+        is_here = any(not str(getattr(each, "__module__", "")).startswith("pydantic") for each in functions)
         return is_here or (self._parent is not None and self._parent.is_in_validator())
 
     def is_in_iterable(self) -> bool:
@@ -139,7 +162,7 @@ class Place:
 
     def is_union(self) -> bool:
         """Reports whether the annotation has a choice of types here, apart from None."""
-        return len(self._schemas()) > 1
+        return len(self._all.members(self._find())) > 1
 
     def is_in_union(self) -> bool:
         """Reports whether the annotation has a choice of types here, or at a place around this one."""
@@ -173,7 +196,7 @@ class Place:
 
     def _child(self, path: str, find: Callable[[], list[Schema]], owner: object = None) -> Place:
         child = Place(path, self._all, find, self.in_result)
-        child._parent, child._owner = self, owner
+        child._parent, child._owner, child.is_valid = self, owner, self.is_valid
         return child
 
     def _layers(self) -> Iterable[Schema]:
@@ -203,17 +226,19 @@ def with_stamps_read(schemas: Schemas) -> Any:
         for field in arguments.get("fields", ())
         if field.get("init") is False and _is_stamp(schemas, field, part.get("post_init", False))
     }
+    return (
+        rewrite(schemas.root, lambda old, new: new | {"init": True} if id(old) in stamps else new) if stamps else None
+    )
 
-    def copy(schema: Any) -> Any:
-        if isinstance(schema, list | tuple):
-            return type(schema)(map(copy, schema))
-        if not isinstance(schema, dict):
-            return schema
-        kept = NOT_SCHEMAS if isinstance(schema.get("type"), str) else ()
-        new = {key: value if key in kept else copy(value) for key, value in schema.items()}
-        return new | {"init": True} if id(schema) in stamps else new
 
-    return copy(schemas.root) if stamps else None
+def rewrite(schema: Any, change: Callable[[Schema, dict[str, Any]], Schema]) -> Any:
+    """Copies a core schema. ``change`` gets each part and its copy, and returns what takes its place."""
+    if isinstance(schema, list | tuple):
+        return type(schema)(rewrite(each, change) for each in schema)
+    if not isinstance(schema, dict):
+        return schema
+    kept = NOT_SCHEMAS if isinstance(schema.get("type"), str) else ()
+    return change(schema, {key: value if key in kept else rewrite(value, change) for key, value in schema.items()})
 
 
 def _is_stamp(schemas: Schemas, field: Schema, has_post_init: bool) -> bool:

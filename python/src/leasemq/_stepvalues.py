@@ -68,7 +68,8 @@ def _return_type(function: Callable[..., object]) -> object:
     names = getattr(inner if inspect.isroutine(inner) else type(inner).__call__, "__globals__", {})
     try:
         holder = SimpleNamespace(__annotations__={"return": annotation})
-        return typing.get_type_hints(holder, names, include_extras=True)["return"]
+        variables = {variable.__name__: variable for variable in getattr(inner, "__type_params__", ())}
+        return typing.get_type_hints(holder, names, variables, include_extras=True)["return"]
     except NameError as error:
         raise TypeError(f"the return annotation must exist at run time, but {error}") from None
 
