@@ -34,8 +34,10 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 		decode(&r)
 		for _, x := range r.Entries {
 			switch {
+			case x.Kind > codec.ChangeExcused:
+				version = newestFormat
 			case x.Kind > codec.ChangeSuspended:
-				version = codec.InterruptionsFormat
+				version = max(version, 14)
 			case x.Kind > codec.ChangeStalled:
 				version = max(version, 11)
 			case x.Kind > codec.ChangeFitted:
@@ -146,10 +148,8 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 			return 13
 		}
 		return 1
-	case codec.TypeUniqueRule, codec.TypeShards:
+	case codec.TypeUniqueRule, codec.TypeShards, codec.TypeSite, codec.TypeStatedRules:
 		return 14
-	case codec.TypeSite:
-		return codec.SiteFormat
 	case codec.TypeBackup, codec.TypeStepsExpire:
 		return 12
 	case codec.TypeTooLate:
@@ -192,10 +192,8 @@ func rowVersion(kind codec.RowKind) uint32 {
 		return 5
 	case kind == codec.RowShare, kind == codec.RowMember:
 		return 6
-	case kind >= codec.RowUniqueRule && kind <= codec.RowTakenKey, kind == codec.RowShards:
+	case kind >= codec.RowUniqueRule && kind <= codec.RowTakenKey, kind == codec.RowShards, kind == codec.RowSite, kind == codec.RowStatedRules:
 		return 14
-	case kind == codec.RowSite:
-		return codec.SiteFormat
 	case kind == codec.RowNotes:
 		return 3
 	case kind == codec.RowSchedule, kind == codec.RowEndings, kind == codec.RowKeyHolds, kind == codec.RowUniqueJob:

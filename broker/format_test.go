@@ -90,7 +90,7 @@ func TestAnOldLogOnAFullDiskHasAllFeatures(t *testing.T) {
 					t.Errorf("%s: %s", code, status)
 				}
 			}
-			r.writeReplacements("replaced")
+			r.writeStatedRules("stated")
 			r.commit()
 			if needed := checkFormats(t, r.o.Dir); needed < codec.BaseFormat || r.e.Log().Version() != old {
 				t.Errorf("the records need version %d, and lie in a segment of version %d", needed, r.e.Log().Version())

@@ -5,9 +5,6 @@ import (
 	"encoding/binary"
 )
 
-// ShardsFormat is the first format version that has a list of shards.
-const ShardsFormat = 14
-
 // TypeShards replaces the name of the shard and the list of all shards.
 const TypeShards Type = 122
 

@@ -1,8 +1,5 @@
 package codec
 
-// SiteFormat is the first format version that has SITE records.
-const SiteFormat = 14
-
 // TypeSite replaces all that a broker or a cluster knows of its site and its standbys.
 const TypeSite Type = 120
 

@@ -1,8 +1,5 @@
 package codec
 
-// StatedRulesFormat is the first format version that has stated rules.
-const StatedRulesFormat = 14
-
 // TypeStatedRules replaces the values of rules that the workers of a group have stated.
 const TypeStatedRules Type = 130
 

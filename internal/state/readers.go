@@ -8,9 +8,6 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// ReadUpToFormat is the first format version that can store Topic.ReadUpTo.
-const ReadUpToFormat = 14
-
 // ReadByBroadcast in Topic.ReadUpTo says that broadcasting consumers read the topic. They keep no message.
 const ReadByBroadcast = math.MaxUint64
 

@@ -18,14 +18,9 @@ func (st *State) Site() sites.Facts {
 	if st.site != nil {
 		return sites.FromRecord(st.site)
 	}
-	return sites.FromKeys(st.SiteKeys())
-}
-
-// SiteKeys returns the keys in which format 13 stores the facts of the site.
-func (st *State) SiteKeys() map[string]sites.Value {
 	keys := map[string]sites.Value{}
 	for _, x := range st.Leases.OwnLimits(st.Sessions.SitesGroup()) {
 		keys[x.Key] = sites.Value{High: x.Running, Low: x.PerSecond}
 	}
-	return keys
+	return sites.FromKeys(keys)
 }

@@ -29,7 +29,7 @@ func (x *Topic) LevelQueues() uint16 {
 // These rules exist only on disk, not in the protocol.
 const (
 	ruleKeyQueues   = 200 // Topic.KeyQueues
-	ruleReadUpTo    = 201 // Topic.ReadUpTo; since ReadUpToFormat
+	ruleReadUpTo    = 201 // Topic.ReadUpTo; since format version 14
 	rulesOnlyOnDisk = 2
 )
 

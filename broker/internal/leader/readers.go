@@ -18,8 +18,6 @@ func (ad *admin) noteBroadcast(o *request.Request, r *protocol.NameRequest) {
 	slot, ok := ad.Topic(o, r.Name)
 	switch {
 	case !ok, ad.State.Topics.At(slot).ReadUpTo == state.ReadByBroadcast:
-	case ad.Journal.Format() < state.ReadUpToFormat:
-		o.Refuse(protocol.Unsupported, 0, "the cluster cannot record a broadcast until all of its nodes are upgraded")
 	case !o.Refused(ad.Tx.Admit(journal.Need{Bytes: node.SmallRecordBytes, Disk: journal.ForDrops, What: "new state"})):
 		o.Action = action
 		ad.Tx.Append(ad.State.Topics.At(slot).ReadUpToRecord(state.ReadByBroadcast))
@@ -29,9 +27,6 @@ func (ad *admin) noteBroadcast(o *request.Request, r *protocol.NameRequest) {
 // noteFinishedTopics lets the messages of a topic expire if its only group, which has the given subscriptions and is about
 // to be deleted, has finished them all. If the log has no room for that note, the messages are kept.
 func (ad *admin) noteFinishedTopics(subs []uint32) {
-	if ad.Journal.Format() < state.ReadUpToFormat {
-		return
-	}
 	t := ad.State.Topics
 	for _, sub := range subs {
 		topic := ad.State.Leases.At(sub).Topic

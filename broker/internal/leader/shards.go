@@ -6,7 +6,6 @@ import (
 
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
-	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -22,8 +21,6 @@ func (ad *admin) setShards(o *request.Request, r *protocol.SetShardsRequest) {
 	switch name := ad.ShardName(); {
 	case name != "" && name != r.Name:
 		o.Refuse(protocol.Invalid, 0, fmt.Sprintf("the broker is shard %q, not %s", name, r.Name))
-	case ad.Journal.Format() < codec.ShardsFormat:
-		o.Refuse(protocol.Unsupported, 0, "the cluster cannot store a list of shards until all of its nodes are upgraded")
 	case old != nil && slices.Equal(old.Names, r.Names):
 		o.Action = nil
 	case !r.Force && old.MayLoseKeys(next) && o.Refused(ad.checkKeysCanMove()):

@@ -104,10 +104,6 @@ func newlyStated(stated, current protocol.GroupRules, seen []codec.Rule) (values
 func (ad *admin) stateRules(o *request.Request, r *protocol.GroupRequest) {
 	action := o.Action
 	o.Action = nil
-	if ad.Journal.Format() < codec.StatedRulesFormat {
-		o.Refuse(protocol.Unsupported, 0, "the cluster applies stated rules once all of its nodes are upgraded")
-		return
-	}
 	g, ok := ad.Group(o, r.Name)
 	if !ok || g.Rules.Assigned { // the worker's first pop reports that conflict
 		return

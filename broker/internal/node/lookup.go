@@ -229,18 +229,6 @@ func (rd *Reader) Topic(o *request.Request, name string) (slot uint32, ok bool) 
 	return slot, ok
 }
 
-// HasUniqueRules reports whether the log's format can store the unique rules of tags.
-func (rd *Reader) HasUniqueRules() bool { return rd.Journal.Format() >= 14 }
-
-// TopicWithUniqueRules is Topic for a request that needs HasUniqueRules.
-func (rd *Reader) TopicWithUniqueRules(o *request.Request, name string) (slot uint32, ok bool) {
-	if !rd.HasUniqueRules() {
-		o.Refuse(protocol.Unsupported, 0, "tags can have unique rules once all nodes of the cluster are upgraded")
-		return 0, false
-	}
-	return rd.Topic(o, name)
-}
-
 // LiveSession finds the live session that a request names, or refuses the request.
 func (rd *Reader) LiveSession(o *request.Request, id uint64) (s heartbeat.Session, ok bool) {
 	s, o.Status, o.Why = rd.Session(id)

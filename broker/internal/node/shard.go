@@ -3,7 +3,6 @@ package node
 import (
 	"fmt"
 
-	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/internal/storage/journal"
 )
@@ -28,7 +27,7 @@ func (nd *Node) CheckShardName() error {
 // serving without one. The caller holds the lock, and leads.
 func (nd *Node) beginShard(tx *journal.Tx) (err error) {
 	s, name := nd.State.Shards(), nd.ShardName()
-	if name == "" || s != nil && !s.AwaitsList() || nd.Journal.Format() < codec.ShardsFormat {
+	if name == "" || s != nil && !s.AwaitsList() {
 		return nil
 	}
 	if s == nil && nd.State.Topics.Count() == 0 {

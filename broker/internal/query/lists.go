@@ -36,7 +36,7 @@ func (qs *Queries) showKeyQueues(o *request.Request, r *protocol.NameRequest) {
 }
 
 func (qs *Queries) listUniqueRules(o *request.Request, r *protocol.NameRequest) {
-	slot, ok := qs.TopicWithUniqueRules(o, r.Name)
+	slot, ok := qs.Topic(o, r.Name)
 	if !ok {
 		return
 	}

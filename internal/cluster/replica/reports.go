@@ -92,7 +92,7 @@ func (p *peerState) reportsNow() bool { return time.Since(p.reported) < reportLi
 // Peers implements quorum.Quorum.
 func (n *instance) Peers() quorum.Peers {
 	s := n.r.dir.load()
-	peers := quorum.Peers{Cluster: s.Cluster, SpareBytes: math.MaxInt64}
+	peers := quorum.Peers{SpareBytes: math.MaxInt64}
 	for _, x := range s.Members.Nodes {
 		var got *receivedReport
 		if k := n.r.links[x.Name]; k != nil {

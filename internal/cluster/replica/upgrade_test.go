@@ -13,7 +13,6 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -184,12 +183,6 @@ func TestJobsWithoutAGroupAreKeptDuringAnUpgrade(t *testing.T) {
 		job := &client.Message{Topic: "unread", Body: []byte("job")}
 		_, err := s.Producer(client.ProducerOptions{Create: true}).Send(s.ctx, job)
 		must(t, err)
-		noteBroadcast := func() error {
-			return clienthook.Of(s.Client).Call(s.ctx, protocol.OpNoteBroadcast, nil, &protocol.NameRequest{Name: job.Topic}, nil)
-		}
-		if refusal, ok := errors.AsType[*client.StatusError](noteBroadcast()); !ok || refusal.Status != client.StatusUnsupported {
-			t.Errorf("the note of a broadcast gets %v", refusal)
-		}
 		s.fill(600)
 		s.eventually("the job is copied", time.Minute, func() bool {
 			stats, _ := admin.Stats(s.ctx, s.Client)
@@ -204,38 +197,22 @@ func TestJobsWithoutAGroupAreKeptDuringAnUpgrade(t *testing.T) {
 		if !slices.ContainsFunc(topics, func(x client.TopicInfo) bool { return x.Name == job.Topic && x.Messages == 1 }) {
 			t.Errorf("the next leader has the topics %+v", topics)
 		}
-		s.eventually("the broadcast is noted", time.Minute, func() bool { return noteBroadcast() == nil })
+		s.eventually("the format rises", time.Minute, func() bool { return s.nodes[1].format() == codec.NewestFormat })
 		s.wantFormat(codec.NewestFormat)
 	})
 }
 
-func TestAListOfShardsWaitsForTheNewFormatAndReachesAllNodes(t *testing.T) {
+func TestAListOfShardsReachesAllNodes(t *testing.T) {
 	t.Parallel()
-	prepare := func(c *cluster) {
-		inUpgrade(c)
-		c.options.Shard = "a"
-	}
-	tell(t, prepare, func(t *testing.T, s *story) {
+	tell(t, func(c *cluster) { c.options.Shard = "a" }, func(t *testing.T, s *story) {
 		s.leadWith(s.nodes[0])
 		send := func() error {
 			_, err := s.Producer(client.ProducerOptions{Create: true}).Send(s.ctx, &client.Message{Topic: "jobs", Key: "k"})
 			return err
 		}
-		leave := func() error {
-			return plumbing.SetShards(s.ctx, s.Client, &protocol.SetShardsRequest{Name: "a", Names: []string{"b"}})
-		}
-		if err := leave(); !errors.Is(err, client.ErrUnsupported) {
-			t.Errorf("in the previous format, a list gets %v", err)
-		}
+		must(t, plumbing.SetShards(s.ctx, s.Client, &protocol.SetShardsRequest{Name: "a", Names: []string{"a"}}))
 		must(t, send())
-		s.wantFormat(previousFormat)
-
-		s.net.pretendOld()
-		s.eventually("the format is raised", time.Minute, func() bool {
-			return plumbing.SetShards(s.ctx, s.Client, &protocol.SetShardsRequest{DryRun: true, Name: "a", Names: []string{"a"}}) == nil
-		})
-		must(t, send())
-		must(t, leave())
+		must(t, plumbing.SetShards(s.ctx, s.Client, &protocol.SetShardsRequest{Name: "a", Names: []string{"b"}}))
 		s.leadWith(s.nodes[1])
 		if err := send(); !errors.Is(err, client.ErrWrongShard) {
 			t.Errorf("the next leader answers a key of another shard with %v", err)

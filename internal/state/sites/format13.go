@@ -35,21 +35,3 @@ func FromKeys(keys map[string]Value) Facts {
 	}
 	return f
 }
-
-// Keys returns the keys that store f. A leader of version 0.10 keeps a move only if it names that leader's cluster.
-func (f *Facts) Keys(cluster string) map[string]Value {
-	keys := map[string]Value{}
-	if f.Number != 0 {
-		keys[siteKey] = Value{Low: f.Number}
-	}
-	if f.Final != 0 {
-		keys[movedKey+" "+cluster] = Value{uint32(f.Final >> 32), uint32(f.Final)}
-	}
-	for id, p := range f.Standbys {
-		keys[standbyKey+" "+strconv.FormatUint(id, 16)] = Value{p.SeenMinute, p.Segment}
-	}
-	for id := range f.Told {
-		keys[toldKey+" "+strconv.FormatUint(id, 16)] = Value{}
-	}
-	return keys
-}

@@ -132,8 +132,6 @@ type FollowerDisks struct {
 
 // Peers sums up the newest reports of the other members of a cluster.
 type Peers struct {
-	// Cluster tells the cluster from others, even from one that was founded on a copy of its data.
-	Cluster string
 	// SpareBytes is the least Store.SpareBytes of the members that answer.
 	SpareBytes int64
 }

@@ -4,12 +4,9 @@ import (
 	"bytes"
 	"cmp"
 	"maps"
-	"slices"
 	"time"
 
 	"github.com/leasemq/leasemq/broker/internal/node"
-	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/heartbeat"
 	"github.com/leasemq/leasemq/internal/state/sites"
 	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -17,8 +14,6 @@ import (
 )
 
 const (
-	// factBytes bounds the record of one key.
-	factBytes = 192
 	// marginSegments is the room that must stay free while segments wait for a standby, because deleting them takes
 	// time.
 	marginSegments = 4
@@ -36,54 +31,12 @@ func (sb *Standbys) changeFacts(disk journal.DiskClass, change func(*sites.Facts
 	f := sb.State.Site()
 	before := f.Record().Append(nil)
 	change(&f)
-	if sb.Journal.Format() < codec.SiteFormat {
-		return sb.writeKeys(disk, f.Keys(sb.cluster))
-	}
 	record := f.Record()
 	if bytes.Equal(before, record.Append(nil)) {
 		return nil
 	}
 	need := journal.Need{Bytes: node.SmallRecordBytes + len(record.Append(nil)), Disk: disk, What: whatFacts}
 	_, err := sb.Tx.Write(need, func(tx *journal.Tx) { tx.Append(record) })
-	return err
-}
-
-// writeKeys stores the facts for a cluster that still writes format 13.
-func (sb *Standbys) writeKeys(disk journal.DiskClass, after map[string]sites.Value) error {
-	before := sb.State.SiteKeys()
-	var records []codec.KeyLimit
-	for _, key := range slices.Sorted(maps.Keys(before)) {
-		if _, stays := after[key]; !stays {
-			records = append(records, codec.KeyLimit{Op: codec.OpDelete, Key: []byte(key)})
-		}
-	}
-	for _, key := range slices.Sorted(maps.Keys(after)) {
-		if old, known := before[key]; !known || old != after[key] {
-			records = append(records, codec.KeyLimit{Op: codec.OpUpdate, Running: after[key].High, PerSecond: after[key].Low, Key: []byte(key)})
-		}
-	}
-	if len(records) == 0 {
-		return nil
-	}
-	var create codec.StateRecord
-	group := sb.State.Sessions.SitesGroup()
-	if group == 0 {
-		group = sb.State.Sessions.NextGroupID()
-		rules := protocol.GroupRules{}.WithDefaults()
-		create = heartbeat.GroupRecord(codec.OpCreate, group, sites.Group, &rules, 0)
-	}
-	need := journal.Need{
-		Bytes: node.SmallRecordBytes + len(records)*factBytes, Disk: disk, What: whatFacts,
-	}
-	_, err := sb.Tx.Write(need, func(tx *journal.Tx) {
-		if create != nil {
-			tx.Append(create)
-		}
-		for i := range records {
-			records[i].Group = group
-			tx.Append(&records[i])
-		}
-	})
 	return err
 }
 

@@ -6,7 +6,6 @@ import (
 
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
-	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/state/sites"
 	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/storage/quorum"
@@ -49,7 +48,7 @@ func (sb *Standbys) setHandedOver(handedOver bool) {
 func (sb *Standbys) enforce(f sites.Facts) {
 	wasMoved, wasReplaced := sb.final.Swap(f.Final) != 0, sb.replaced.Swap(f.Successor != 0)
 	sb.Site.Store(f.Number)
-	sb.PromisesGrace.Store(f.Final != 0 && sb.Journal.Format() >= codec.SiteFormat)
+	sb.PromisesGrace.Store(f.Final != 0)
 	if f.GraceEndMs > sb.Lease.Now() {
 		sb.State.Sessions.DelayTimeouts(f.GraceEndMs)
 	}

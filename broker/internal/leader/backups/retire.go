@@ -4,7 +4,6 @@ import (
 	"crypto/hmac"
 
 	"github.com/leasemq/leasemq/broker/internal/request"
-	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/state/sites"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -34,26 +33,18 @@ func (sb *Standbys) Retire(o *request.Request, r *protocol.RetireSiteRequest) {
 
 // yieldTo makes this site refuse all changes, if the site with the given number is newer.
 func (sb *Standbys) yieldTo(number uint32) error {
-	f, hasRecords := sb.currentFacts(), sb.Journal.Format() >= codec.SiteFormat
-	if number <= max(f.Number, f.Successor) || !hasRecords && f.Final != 0 {
+	if f := sb.currentFacts(); number <= max(f.Number, f.Successor) {
 		return nil
 	}
 	return sb.handOver(func(f *sites.Facts) {
 		f.Number = max(f.Number, 1) // clients accept a site without a number
-		if hasRecords {
-			f.Successor = number
-		} else {
-			f.Final = sb.Log.Appended() + 1
-		}
+		f.Successor = number
 	})
 }
 
 // acceptClaim lets one promotion complete the move with the given final position. After that, only force calls the move
 // off, and no other copy counts as complete.
 func (sb *Standbys) acceptClaim(final, claim uint64) error {
-	if sb.Journal.Format() < codec.SiteFormat {
-		return request.Refusal(protocol.Unsupported, 0, "the cluster cannot record a promotion until all of its nodes are upgraded")
-	}
 	if f := sb.currentFacts(); claim == 0 || f.Final == 0 || f.Final != final || f.Successor != 0 {
 		return nil
 	}

@@ -30,7 +30,6 @@ type Standbys struct {
 	OnHandOver func()
 	workers    request.Workers
 
-	cluster     string        // the id of the cluster, or ""
 	replaced    atomic.Bool   // sites.Facts.Successor is not 0
 	saidWaiting atomic.Bool   // the log has said that a deletion waits for a standby
 	moving      sync.Mutex    // held while a move begins or ends; taken before the journal lock
@@ -51,11 +50,7 @@ type report struct {
 
 // NewStandbys returns the standbys of a node that is about to lead. It runs without the lock.
 func NewStandbys(nd *node.Node, onHandOver func()) *Standbys {
-	sb := &Standbys{Node: nd, OnHandOver: onHandOver, reports: map[uint64]report{}}
-	if q := nd.Options.Quorum; q != nil {
-		sb.cluster = q.Peers().Cluster
-	}
-	return sb
+	return &Standbys{Node: nd, OnHandOver: onHandOver, reports: map[uint64]report{}}
 }
 
 // expect counts a standby that an earlier leader has served, so that its absence shows.

@@ -37,7 +37,7 @@ func (sd *Sender) PrepareUniqueUntil(r *protocol.PutTopicRequest) error {
 // isNew, the topic may have keys with another time. The request must have reserved room for the record.
 func (sd *Sender) NoteStatedTime(topic string, forMs uint32, isNew bool) {
 	slot, ok := sd.State.Topics.Named(topic)
-	if !ok || isNew && forMs != protocol.DefaultUniqueJobMs || !sd.HasUniqueRules() {
+	if !ok || isNew && forMs != protocol.DefaultUniqueJobMs {
 		return
 	}
 	id := sd.State.Topics.At(slot).ID
@@ -54,7 +54,7 @@ func UniqueRulesLogBytes(body []byte) int {
 
 // PutUniqueRules decides a PUT_UNIQUE_RULES.
 func (sd *Sender) PutUniqueRules(o *request.Request, r *protocol.PutUniqueRulesRequest) {
-	slot, ok := sd.TopicWithUniqueRules(o, r.Topic)
+	slot, ok := sd.Topic(o, r.Topic)
 	if !ok {
 		return
 	}
