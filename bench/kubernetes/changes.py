@@ -129,16 +129,13 @@ def renders() -> None:
 def previous() -> None:
     """The previous release's chart is upgraded under its own clients, which have no password."""
     with Namespace("previous") as broker:
-        broker.install("image.tag=previous,settings.retention=7d", chart=DIR / "previous/helm/leasemq")
+        broker.install("image.tag=previous,settings.retention=7d,users.open=true", chart=DIR / "previous/helm/leasemq")
         with Traffic(broker, "previous") as traffic:
             traffic.start_workers()
             traffic.start_senders()
-            broker.refused("image.tag=", "this release has no login")
-            said = broker.helm("upgrade", "leasemq", CHART, "--reuse-values", fails=True)
-            expect("this release has no login" in said, said)
             began = time.time()
             with broker.restarting():
-                broker.upgrade("image.tag=,users.open=true", wait=False)
+                broker.upgrade("image.tag=", wait=False)
             traffic.report("helm upgrade", began)
             traffic.verify()
         broker.confirm("users.open=false", "this release has no login")

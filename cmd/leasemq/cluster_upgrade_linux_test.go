@@ -29,8 +29,8 @@ import (
 
 // The last release is the only one that must work together with this one.
 const (
-	lastVersion = "0.10.0"
-	lastCommit  = "786b6279"
+	lastVersion = "0.11.0"
+	lastCommit  = "dc2aa4ee"
 )
 
 // buildLastRelease returns the path of its binary.

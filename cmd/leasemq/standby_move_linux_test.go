@@ -158,19 +158,11 @@ func TestStandbyAndSourceOfTheLastReleaseWorkWithThisOne(t *testing.T) {
 			config, dir, web := standbyConfig(t, b.Addr)
 			stop := startStandbyOf(t, programs.standby, config, web)
 			commandLine(t, b, "send --topic orders second")
-			if programs.source == current {
-				out, err := exec.Command(old, "broker", "drain", "--to-standby", "--addr", b.Addr).CombinedOutput()
-				if err == nil || !strings.Contains(string(out), "HAND_OVER was removed") {
-					t.Fatalf("the old form of a move: %v: %s", err, out)
-				}
-			}
 			wantAll(t, runRelease(t, programs.mover, b.Addr, "broker move"), "complete on 1 standby")
 			stop()
 			out, err := exec.Command(programs.standby, "standby", "promote", "--config", config, "--yes").CombinedOutput()
 			noError(t, err)
-			if confirmed := programs.source == programs.standby; strings.Contains(string(out), "The copy is complete") != confirmed {
-				t.Errorf("promote says: %s", out)
-			}
+			wantAll(t, string(out), "The copy is complete")
 			promoted := startProgram(t, programs.promoted, dir, "")
 			for _, command := range []string{"send --topic orders third", "group list", "export"} {
 				runRelease(t, old, promoted.Addr, command)
@@ -205,7 +197,7 @@ func TestClusterWithANodeOfTheLastReleaseStaysMovedWhenThatNodeLeads(t *testing.
 	saysEventually(t, exitOK, "accepts changes", "broker", "move", "--cancel", "--addr", u.nodes.addrs())
 	succeeds(t, "", "send", "--topic", "orders", "hello", "--addr", u.nodes.addrs())
 
-	// The cluster still writes format 13 when it learns that it was replaced.
+	// The cluster still writes the previous format when it learns that it was replaced.
 	u.leadWith("a")
 	stop()
 	cut()

@@ -59,6 +59,7 @@ func TestUpgradeOfShardsUnderLoadKeepsEachKeyInOrder(t *testing.T) {
 	var running sync.WaitGroup
 	t.Cleanup(func() { running.Wait(); all.Close() })
 
+	runRelease(t, old, "", "shard set "+list)
 	var sent, handled atomic.Int64
 	var nextOfKey [keys]atomic.Int64
 	for name, shard := range shards {
@@ -101,8 +102,6 @@ func TestUpgradeOfShardsUnderLoadKeepsEachKeyInOrder(t *testing.T) {
 		shard.start("a", "")
 		awaitJobs()
 	}
-	succeeds(t, "", "shard", "set", list)
-	awaitJobs()
 	stopSending()
 	sender.Wait()
 	testwait.Until(t, "all jobs", func() bool { return handled.Load() == sent.Load() })

@@ -13,7 +13,7 @@ import (
 )
 
 // PreviousRelease is the commit of the last release.
-const PreviousRelease = "786b6279"
+const PreviousRelease = "dc2aa4ee"
 
 // Version is a build of leasemq.
 type Version struct {
