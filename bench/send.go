@@ -123,7 +123,7 @@ func (run *Run) newSending(ctx context.Context, clients []*client.Client, lane *
 			return nil, err
 		}
 	}
-	shards, _ := plumbing.ShowShards(ctx, clients[0]) // a broker of 0.10 has no list
+	shards, _ := plumbing.ShowShards(ctx, clients[0]) // the server of "bench ceiling" has no list
 	s := &sending{lane: lane}
 	body := run.body(run.Size, 1)
 	senders := len(clients) * run.Window

@@ -181,20 +181,7 @@ func (s *series) checkFirstStart(ctx context.Context) error {
 	if err = cmp.Or(err, s.startNodes()); err != nil {
 		return err
 	}
-	if err := cmp.Or(await(ctx, "a write", held, s.nodes...), s.cut("in-command")); err != nil {
-		return err
-	}
-	return checkMade(s.dataDir(0))
-}
-
-// checkMade returns an error for a data directory that has a log but lacks the file "made". Its broker would admit other
-// machines without a login.
-func checkMade(dir string) error {
-	segments, _ := filepath.Glob(filepath.Join(dir, "log", "*.log"))
-	if len(segments) > 0 && !exists(dir, "made") {
-		return fmt.Errorf("%s has a log but no file made, so it counts as a directory of version 0.1", dir)
-	}
-	return nil
+	return cmp.Or(await(ctx, "a write", held, s.nodes...), s.cut("in-command"))
 }
 
 // checkBackup interrupts a full and an incremental backup, and then lets each finish.
@@ -238,7 +225,7 @@ func (s *series) checkRestore(ctx context.Context) error {
 		return err
 	}
 	restore := []string{"restore", s.backupDir(), "--data", dir}
-	if err := cmp.Or(s.cutWithin(ctx, 1, 4*maxSkip, restore...), checkMade(dir)); err != nil {
+	if err := s.cutWithin(ctx, 1, 4*maxSkip, restore...); err != nil {
 		return err
 	}
 	if !exists(dir, "receipt.key") { // a restore moves the key into place last

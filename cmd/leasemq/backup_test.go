@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/admin/madefile"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 )
 
@@ -48,9 +47,6 @@ func TestWorkersAfterARestore(t *testing.T) {
 	data := filepath.Join(t.TempDir(), "data")
 	if r := leasemq(t, nil, "restore", dir, "--data", data); r.code != exitOK || !strings.Contains(r.stdout, "leasemq broker --data "+data) {
 		t.Fatalf("exit code %d: %s%s", r.code, r.stdout, r.stderr)
-	}
-	if _, err := os.Stat(filepath.Join(data, madefile.Name)); err != nil {
-		t.Errorf("version 0.10 would open the restored directory to other machines: %v", err)
 	}
 	b = startBroker(t, data, b.Addr)
 	at(t, b, "new\n", "send", "--topic", "t") // it gets the offset of the lost one

@@ -230,12 +230,6 @@ func strictDefaults(root *cobra.Command) {
 	}
 }
 
-// removedFlags names the replacement of each flag that the last release had, by command and flag.
-var removedFlags = map[string]string{
-	"drain --to-standby":       "'leasemq broker move'",
-	"work --will-behind-proxy": "--behind-proxy",
-}
-
 // flagError rewrites pflag's errors. It suggests a similar name for an unknown flag, and explains an invalid value.
 func flagError(c *cobra.Command, err error) error {
 	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok {
@@ -245,9 +239,6 @@ func flagError(c *cobra.Command, err error) error {
 				return fmt.Errorf("unknown flag: -%s%s", group, suggestionText("--"+group))
 			}
 			return fmt.Errorf("unknown flag: -%s", group)
-		}
-		if replacement, ok := removedFlags[c.Name()+" --"+name]; ok {
-			return fmt.Errorf("--%s was removed: use %s", name, replacement)
 		}
 		var names []string
 		c.Flags().VisitAll(func(f *pflag.Flag) {

@@ -91,7 +91,6 @@ func TestStandbyDrillAndPlannedMove(t *testing.T) {
 
 	stop = startStandby(t, config, web)
 	commandLine(t, b, "send --topic orders second")
-	fails(t, exitUsage, "use 'leasemq broker move'", "broker", "drain", "--to-standby", "--addr", b.Addr)
 	wantAll(t, succeeds(t, "", "broker", "move", "--addr", b.Addr).stdout, "complete on 1 standby")
 	stop()
 	wantAll(t, succeeds(t, "", "standby", "promote", "--config", config, "--yes").stderr, "The copy is complete")

@@ -30,10 +30,10 @@ type uniqueRulesShown struct {
 	UniqueRules     []uniqueRuleShown `json:"unique_rules,omitempty"`
 }
 
-// read leaves u empty if the broker is too old, or if the topic has just been deleted.
+// read leaves u empty if the topic has just been deleted.
 func (u *uniqueRulesShown) read(ctx context.Context, c *client.Client, topic string) error {
 	rules, err := plumbing.UniqueRules(ctx, c, topic)
-	if errors.Is(err, client.ErrUnsupported) || errors.Is(err, client.ErrTopicNotFound) {
+	if errors.Is(err, client.ErrTopicNotFound) {
 		return nil
 	}
 	*u = uniqueRulesShown{UniqueUnlimited: rules.Topic.ForMs == 0}

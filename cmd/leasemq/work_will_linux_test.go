@@ -82,11 +82,6 @@ func TestWorkHasAWillBehindAProxyUnlessItHasACloseGrace(t *testing.T) {
 	}
 }
 
-func TestWorkRefusesTheRemovedFlagForAWillBehindAProxy(t *testing.T) {
-	t.Parallel()
-	fails(t, exitUsage, "--will-behind-proxy was removed: use --behind-proxy", "work", "--will-behind-proxy")
-}
-
 func TestWorkKeepsItsWillUntilTheGuardHasKilledTheJobs(t *testing.T) {
 	t.Parallel()
 	w := newWorkTest(t)

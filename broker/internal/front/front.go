@@ -99,9 +99,6 @@ func (fr *Front) handler(code protocol.Opcode) (*leader.Handler, error) {
 	if h := ld.Handler(code); h != nil {
 		return h, nil
 	}
-	if code == protocol.OpHandOver {
-		return nil, errHandOverRemoved
-	}
 	return nil, &protocol.RequestError{Status: protocol.Unsupported, Message: "opcode " + code.String() + " is not served"}
 }
 

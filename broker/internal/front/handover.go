@@ -6,11 +6,6 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// errHandOverRemoved answers the commands of 0.10, which send HAND_OVER for "broker drain --to-standby".
-var errHandOverRemoved error = &protocol.RequestError{
-	Status: protocol.Unsupported, Message: "HAND_OVER was removed: use 'leasemq broker move' instead of 'broker drain --to-standby'",
-}
-
 // refuseAfterHandOver refuses a request that would leave the standby incomplete. It also refuses heartbeats and waits,
 // because sessions and jobs go on at the new site.
 func (fr *Front) refuseAfterHandOver(o *leader.Request) {

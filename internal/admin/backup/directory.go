@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/admin/madefile"
 	"github.com/leasemq/leasemq/internal/storage/snapshot"
 	"github.com/leasemq/leasemq/internal/system/durable"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -219,13 +218,13 @@ func checkTarget(dir string) error {
 }
 
 // namesIn lists a directory, except for the names that an unused directory may have: those that the file system creates,
-// or a broker or a first backup that failed to start.
+// or a broker or a first backup that failed to start. Brokers up to version 0.11 wrote the file "made".
 func namesIn(dir string) (names []string, err error) {
 	list, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, err
 	}
-	unused := []string{"lost+found", lockName, madefile.Name, madefile.Name + tmpMark, partName + tmpMark}
+	unused := []string{"lost+found", lockName, "made", partName + tmpMark}
 	for _, x := range list {
 		if !slices.Contains(unused, x.Name()) {
 			names = append(names, x.Name())

@@ -17,7 +17,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/leasemq/leasemq/internal/admin/madefile"
 	"github.com/leasemq/leasemq/internal/state/sites"
 	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/system/durable"
@@ -28,9 +27,9 @@ import (
 // receipt.key is moved last. No broker starts on a log without it, so an incomplete restore cannot be used by mistake.
 const restoringName = "restoring"
 
-// placedBeforeKey lists what a restore moves into the data directory before the key, in order. The first two files make
-// a broker more careful, so they must be durable before the log is.
-var placedBeforeKey = []string{madefile.Name, journal.CutFile(""), "log", "snapshots"}
+// placedBeforeKey lists what a restore moves into the data directory before the key, in order. The first file makes
+// a broker more careful, so it must be durable before the log is.
+var placedBeforeKey = []string{journal.CutFile(""), "log", "snapshots"}
 
 // restorer fills a data directory.
 type restorer struct {
@@ -349,9 +348,6 @@ func AwaitEpoch(ctx context.Context, after time.Time) error {
 // moveIntoPlace moves the restored files into the data directory, the key last. origin is for journal.CutFile.
 func (r *restorer) moveIntoPlace(origin string) error {
 	from := filepath.Join(r.data, restoringName)
-	if err := madefile.Write(from); err != nil {
-		return err
-	}
 	// Clients may know of records that are newer than the backup.
 	if err := durable.WriteFile(journal.CutFile(from), []byte(origin)); err != nil {
 		return err

@@ -309,18 +309,15 @@ func TestInterruptedRestore(t *testing.T) {
 	}
 }
 
-// Without "made", a broker admits other machines. Without "log-was-cut", it assumes that no client knows of newer
-// records than the log has.
-func TestRestoredLogNeverAppearsWithoutItsMarks(t *testing.T) {
+// Without "log-was-cut", a broker assumes that no client knows of newer records than the log has.
+func TestRestoredLogNeverAppearsWithoutItsMark(t *testing.T) {
 	dir, _ := small(t)
 	data := filepath.Join(t.TempDir(), "new", "data")
 	exists := func(name string) bool { _, err := os.Stat(filepath.Join(data, name)); return err == nil }
 	var interrupted []string
 	check := func() {
-		for _, mark := range []string{"made", "log-was-cut"} {
-			if exists("log") && !exists(mark) {
-				t.Errorf("the data directory has a log, but no file %q", mark)
-			}
+		if exists("log") && !exists("log-was-cut") {
+			t.Error("the data directory has a log, but no file log-was-cut")
 		}
 		if !exists(keyName) {
 			interrupted = append(interrupted, copyTree(t, data))

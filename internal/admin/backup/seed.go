@@ -11,7 +11,6 @@ import (
 	"slices"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/admin/madefile"
 	"github.com/leasemq/leasemq/internal/state/sites"
 	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/system/durable"
@@ -52,9 +51,6 @@ func PlaceSeed(data string) error {
 	dir := filepath.Join(data, seedName)
 	if _, err := os.Lstat(dir); errors.Is(err, fs.ErrNotExist) {
 		return nil
-	}
-	if err := madefile.Write(data); err != nil {
-		return err
 	}
 	// Clients may know of records that never reach the standby. Whichever broker first leads on this data is a promoted one.
 	if err := durable.WriteFile(journal.CutFile(data), []byte(sites.Promoted)); err != nil {

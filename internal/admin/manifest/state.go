@@ -28,7 +28,7 @@ func (b Broker) readTopics(ctx context.Context) (map[string]topicState, error) {
 			state := topicState{queues: cmp.Or(uint16(rules[t.ID].LevelQueues), t.Queues), uniqueKeyMs: t.UniqueKeyMs, rules: rules[t.ID]}
 			if state.rules.UniqueUntil != protocol.UniqueUntilWindow {
 				unique, err := plumbing.UniqueRules(ctx, b.Client, t.Name)
-				if err != nil && !errors.Is(err, client.ErrUnsupported) && !errors.Is(err, client.ErrTopicNotFound) {
+				if err != nil && !errors.Is(err, client.ErrTopicNotFound) {
 					return err
 				}
 				state.unlimitedKeys = err == nil && unique.Topic.ForMs == 0

@@ -7,8 +7,6 @@ import (
 	"errors"
 	"sync"
 	"time"
-
-	"github.com/leasemq/leasemq/codec"
 )
 
 // Notes are the messages between nodes that are not Raft's. Any of them may be lost or repeated.
@@ -41,8 +39,6 @@ type note struct {
 	Bytes    int       `json:"bytes,omitempty"`
 	Report   *report   `json:"report,omitempty"`
 	Manifest *manifest `json:"manifest,omitempty"`
-	// Format is the newest format that the sender of a request or an answer reads. Nodes of 0.10 require it.
-	Format uint32 `json:"format,omitempty"`
 	// Damaged, in an answer without data, says that the node has the position but no good record there.
 	Damaged bool `json:"damaged,omitempty"`
 
@@ -73,7 +69,7 @@ func (r *Replica) ask(ctx context.Context, k *link, request note) (*note, error)
 	q, answer := &r.requests, make(chan *note, 1)
 	q.mu.Lock()
 	q.last++
-	request.Request, request.Format, q.waiting[q.last] = q.last, codec.NewestFormat, answer
+	request.Request, q.waiting[q.last] = q.last, answer
 	q.mu.Unlock()
 	defer func() {
 		q.mu.Lock()
@@ -127,7 +123,7 @@ func (r *Replica) receiveNote(k *link, frame []byte) error {
 		select {
 		case k.serving <- struct{}{}:
 			go func() {
-				answer := note{Kind: noteAnswer, Request: m.Request, Format: codec.NewestFormat}
+				answer := note{Kind: noteAnswer, Request: m.Request}
 				if n != nil {
 					n.serve(m, &answer)
 				}

@@ -60,8 +60,6 @@ type report struct {
 	Log *logFiles `json:"log,omitempty"`
 	// ReceivedBytes is the total of Replica.NoteProgress for the receiver of the report.
 	ReceivedBytes int64 `json:"received_bytes,omitempty"`
-	// Moves says that the node would refuse all changes as the leader after a move. A leader of 0.10 requires it.
-	Moves bool `json:"moves,omitempty"`
 	// SpareBytes is quorum.Store.SpareBytes.
 	SpareBytes int64 `json:"spare_bytes,omitempty"`
 	// FlushMs is about the longest time that one of the node's recent flushes took.
@@ -112,7 +110,7 @@ func (r *Replica) sendReports(ctx context.Context) {
 		s, n, leader := r.dir.load(), r.current.Load(), r.Status().Leader
 		own := &report{
 			Joining: s.awaitsAdmission(), Former: s.Former, MembersIndex: s.Members.Index, Voters: s.Members.voters(),
-			Version: leasemq.Version(), Format: codec.NewestFormat, Settings: *r.settings.Load(), Moves: true,
+			Version: leasemq.Version(), Format: codec.NewestFormat, Settings: *r.settings.Load(),
 			Copying: s.Phase != "", Damaged: r.damaged.Load(), InDoubt: s.Doubt != 0, Leaderless: n != nil && leader == "",
 		}
 		if own.Log = new(logFiles); n != nil {

@@ -396,18 +396,6 @@ func TestMoveLosesNothingAndKeepsLeases(t *testing.T) {
 	})
 }
 
-func TestHandOverRequestIsRefusedAndChangesNothing(t *testing.T) {
-	simulate(t, func(t *testing.T) {
-		source := newSite(t)
-		newStandby(source)
-		err := roundTrip(t.Context(), source.Client, protocol.OpHandOver, nil, nil)
-		if !errors.Is(err, client.ErrUnsupported) || !strings.Contains(err.Error(), "leasemq broker move") {
-			t.Fatalf("HAND_OVER gets %v", err)
-		}
-		source.send(1)
-	})
-}
-
 func TestMoveToAStoppedStandbyIsRefused(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		source := newSite(t)

@@ -60,7 +60,7 @@ func (u *Upstream) HasTotalOrder(ctx context.Context, conn *Connection, topic st
 	case errors.Is(err, client.ErrTopicNotFound), errors.Is(err, client.ErrNotAllowed):
 		u.queues.Delete(topic)
 		return false, nil // the send creates a topic with several queues, or reports the problem
-	case err == nil, errors.Is(err, client.ErrUnsupported): // a broker of 0.10 does not tell
+	case err == nil:
 		cached.isOne = queues == 1
 	case !known:
 		return false, err

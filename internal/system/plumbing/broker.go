@@ -63,8 +63,6 @@ func (b *Backup) GiveUp(ctx context.Context) error {
 }
 
 // OwnRights returns the rights of the client's user. A broker without users allows everything.
-//
-// Errors: client.ErrUnsupported from a broker of version 0.10.
 func OwnRights(ctx context.Context, c *client.Client) ([]protocol.UserRight, error) {
 	var answer protocol.ShowRightsAnswer
 	err := clienthook.Of(c).Call(ctx, protocol.OpShowRights, nil, nil, &answer)

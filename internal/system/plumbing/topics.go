@@ -34,8 +34,7 @@ func SetTopicRules(ctx context.Context, c *client.Client, name string, values ..
 // UniqueRule says how long a message with a tag holds its client.Message.UniqueKey.
 type UniqueRule = protocol.UniqueRule
 
-// UniqueRules returns the rules for the unique keys of a topic. The error matches client.ErrUnsupported if the broker, or any node
-// of its cluster, is older than 0.11.
+// UniqueRules returns the rules for the unique keys of a topic.
 func UniqueRules(ctx context.Context, c *client.Client, topic string) (rules protocol.ListUniqueRulesAnswer, err error) {
 	err = clienthook.Of(c).Call(ctx, protocol.OpListUniqueRules, protocol.CheckExistingName("topic", topic), &protocol.NameRequest{Name: topic}, &rules)
 	return rules, err
@@ -59,7 +58,7 @@ func SetUniqueRules(ctx context.Context, c *client.Client, topic string, rules [
 
 // KeyQueues returns over how many queues a topic spreads the keys of one priority. It needs the right to send.
 //
-// Errors: client.ErrTopicNotFound; client.ErrUnsupported from a broker of version 0.10.
+// Errors: client.ErrTopicNotFound.
 func KeyQueues(ctx context.Context, c *client.Client, topic string) (int, error) {
 	var answer protocol.KeyQueuesAnswer
 	err := clienthook.Of(c).Call(ctx, protocol.OpShowKeyQueues, protocol.CheckExistingName("topic", topic), &protocol.NameRequest{Name: topic}, &answer)

@@ -2,7 +2,6 @@ package console
 
 import (
 	"context"
-	"errors"
 	"net/url"
 
 	"github.com/leasemq/leasemq/client"
@@ -15,9 +14,6 @@ import (
 // out the buttons that the broker would refuse.
 func rights(ctx context.Context, broker *client.Client, _ url.Values) (any, error) {
 	held, err := plumbing.OwnRights(ctx, broker)
-	if errors.Is(err, client.ErrUnsupported) { // the leader is a node of 0.10
-		held, err = []protocol.UserRight{{Actions: protocol.MayManage, Pattern: "*"}}, nil
-	}
 	actions := map[string]uint8{"send": protocol.MaySend, "cancel": protocol.MayCancel, "signal": protocol.MaySignal, "manage": protocol.MayManage}
 	kinds := map[string]protocol.NamesOf{"topic": protocol.NamesOfTopics, "group": protocol.NamesOfGroups}
 	patterns := map[string][]string{}

@@ -70,7 +70,7 @@ func topics(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 		if until := rules[x.ID].UniqueUntil; until != protocol.UniqueUntilWindow {
 			rows[i].Unique = until.String()
 			switch unique, err := plumbing.UniqueRules(ctx, broker, x.Name); {
-			case errors.Is(err, client.ErrUnsupported), err == nil && unique.Topic.ForMs != 0: // a broker of 0.10 always has a limit
+			case err == nil && unique.Topic.ForMs != 0:
 				rows[i].Unique += ", at most " + protocol.TextOfMs(uint64(x.UniqueKeyMs))
 			case err != nil && !errors.Is(err, client.ErrTopicNotFound): // the topic may just have been deleted
 				return nil, err

@@ -158,23 +158,8 @@ func readQueued(ctx context.Context, c *client.Client, m *client.MessageStatus) 
 // joinsJobs reports whether the topic keeps one job with a tag per key, which callers with different bodies share on purpose.
 func (x *exchange) joinsJobs(ctx context.Context, tag string) (bool, error) {
 	rules, err := plumbing.UniqueRules(ctx, x.login.client, x.topic)
-	switch {
-	case errors.Is(err, client.ErrUnsupported):
-		return x.topicJoinsJobs(ctx)
-	case errors.Is(err, client.ErrTopicNotFound):
+	if errors.Is(err, client.ErrTopicNotFound) {
 		return false, nil
 	}
 	return rules.Of(tag).Until != protocol.UniqueUntilWindow, err
-}
-
-// topicJoinsJobs is joinsJobs for a broker without rules per tag.
-func (x *exchange) topicJoinsJobs(ctx context.Context) (bool, error) {
-	topics, err := x.login.client.ListTopics(ctx)
-	i := slices.IndexFunc(topics, func(t client.TopicInfo) bool { return t.Name == x.topic })
-	if i < 0 {
-		return false, err
-	}
-	rules, err := plumbing.TopicRules(ctx, x.login.client)
-	until := rules[topics[i].ID].UniqueUntil
-	return until == protocol.UniqueUntilStarted || until == protocol.UniqueUntilEnded, err
 }

@@ -50,7 +50,7 @@ func (g Group) Apply(ctx context.Context, c *client.Client, log *slog.Logger) (c
 		}
 		if stated != (protocol.GroupRules{}) {
 			err := clienthook.Of(c).Call(ctx, protocol.OpStateRules, nil, &protocol.GroupRequest{Name: g.Name, Rules: stated}, nil)
-			if err != nil && !errors.Is(err, client.ErrUnsupported) {
+			if err != nil {
 				return err
 			}
 		}

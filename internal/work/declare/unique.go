@@ -21,7 +21,7 @@ const MaxUniqueFor = protocol.MaxUniqueForMs * time.Millisecond
 const (
 	// newTopicQueues is the number of queues of a topic that is created on first use.
 	newTopicQueues = 8
-	// keysRetryInterval is how often a worker offers its rules to a broker that cannot store them yet.
+	// keysRetryInterval is how often a worker offers its rules to a broker that has no room for them.
 	keysRetryInterval = 5 * time.Second
 )
 
@@ -58,17 +58,13 @@ type Keys struct {
 // missing topic, and waits for a broker that is down until ctx ends. It returns an error if a task would run with another
 // rule than it states, because the user may not change the topic.
 //
-// If the broker cannot store the rules yet, Apply returns pending, and the caller should run Retry. If that broker is too
-// old, the tasks share the settings of their topic until then.
+// If the broker has no room for the rules, Apply returns pending, and the caller should run Retry.
 func (k Keys) Apply(ctx context.Context, c *client.Client, log *slog.Logger) (pending bool, err error) {
 	log = log.With("topic", k.Topic)
 	err = untilAnswered(ctx, log, "cannot store the rules for unique keys; retrying", func() error { return k.store(ctx, c, log) })
 	switch {
 	case err == nil || ctx.Err() != nil:
 		return false, nil
-	case errors.Is(err, client.ErrUnsupported):
-		k.shareTopic(ctx, c, log)
-		return slices.ContainsFunc(k.Rules, KeyRule.isStated), nil
 	case lacksRoom(err): // the worker must start, because its acks can free the disk
 		log.Warn("the broker has no room for the tasks' rules for unique keys; retrying while jobs run", "error", err)
 		return true, nil
@@ -88,7 +84,7 @@ func (k Keys) Retry(ctx context.Context, c *client.Client, log *slog.Logger) {
 		switch err := k.store(ctx, c, log); {
 		case err == nil || ctx.Err() != nil || errors.Is(err, client.ErrClosed):
 			return
-		case isFinal(err) && !lacksRoom(err) && !errors.Is(err, client.ErrUnsupported):
+		case isFinal(err) && !lacksRoom(err):
 			log.Error("cannot store the rules for unique keys", "error", err)
 			return
 		}
@@ -155,27 +151,6 @@ func (k Keys) refusal(has *protocol.ListUniqueRulesAnswer, changed []plumbing.Un
 		cause, strings.Join(commands, " && "))
 }
 
-// untilByStrength orders the values of UniqueUntil by how long a key drops duplicates.
-var untilByStrength = []client.UniqueUntil{"", client.UniqueUntilStarted, client.UniqueUntilEnded, client.UniqueUntilWindow}
-
-// shareTopic gives the topic the longest For and the strongest Until of the rules, for a broker without rules per tag.
-func (k Keys) shareTopic(ctx context.Context, c *client.Client, log *slog.Logger) {
-	var shared KeyRule
-	for _, r := range k.Rules {
-		shared.For = max(shared.For, r.For)
-		if slices.Index(untilByStrength, r.Until) > slices.Index(untilByStrength, shared.Until) {
-			shared.Until = r.Until
-		}
-	}
-	if !shared.isStated() {
-		return
-	}
-	log.Warn("the tasks share their topic's rule for unique keys until all nodes of the broker are upgraded to 0.11")
-	if err := TopicKeys(ctx, c, log, k.Topic, shared, k.Priorities); err != nil {
-		log.Error("the topic keeps its rule for unique keys", "error", err)
-	}
-}
-
 // TopicKeys gives a topic itself the stated parts of a rule. A missing topic is created, with priorities if those are
 // wanted. TopicKeys waits for a broker that is down, and returns nil if ctx ends.
 func TopicKeys(ctx context.Context, c *client.Client, log *slog.Logger, topic string, r KeyRule, priorities bool) error {
@@ -211,15 +186,10 @@ func TopicKeys(ctx context.Context, c *client.Client, log *slog.Logger, topic st
 
 // readTopicKeys also reports a topic as missing if the user may not see it.
 func readTopicKeys(ctx context.Context, c *client.Client, topic string) (has KeyRule, exists bool, err error) {
-	topics, err := c.ListTopics(ctx)
-	i := slices.IndexFunc(topics, func(t client.TopicInfo) bool { return t.Name == topic })
-	if err != nil || i < 0 {
-		return has, false, err
+	rules, err := plumbing.UniqueRules(ctx, c, topic)
+	if errors.Is(err, client.ErrTopicNotFound) || errors.Is(err, client.ErrNotAllowed) {
+		return has, false, nil
 	}
-	rules, err := plumbing.TopicRules(ctx, c)
-	until, forMs := client.UniqueUntil(rules[topics[i].ID].UniqueUntil.String()), topics[i].UniqueKeyMs
-	if own, err := plumbing.UniqueRules(ctx, c, topic); err == nil { // only this answer tells a stated day from no limit
-		forMs = own.Topic.ForMs
-	}
-	return KeyRule{For: time.Duration(forMs) * time.Millisecond, Until: until}, true, err
+	own := rules.Topic
+	return KeyRule{For: time.Duration(own.ForMs) * time.Millisecond, Until: client.UniqueUntil(own.Until.String())}, err == nil, err
 }
