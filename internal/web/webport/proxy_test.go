@@ -43,11 +43,14 @@ func TestARequestThroughALocalProxyIsRemote(t *testing.T) {
 	} {
 		r := &http.Request{RemoteAddr: "127.0.0.1:1", Host: x.host, Header: http.Header{}}
 		r.Header.Set(x.header, "127.0.0.1")
-		Proxies(nil).Resolve(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-			// The proxy is not trusted, so its clients share the larger limit on logins.
-			if IsRemote(r) != x.isRemote || CallerOf(r).Proxied {
-				t.Errorf("%s with %s: the caller is %+v", x.host, x.header, CallerOf(r))
-			}
-		})).ServeHTTP(nil, r)
+		var resolved *http.Request
+		Proxies(nil).Resolve(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { resolved = r })).ServeHTTP(nil, r)
+		if resolved == nil {
+			t.Fatalf("%s with %s: the handler has not run", x.host, x.header)
+		}
+		// The proxy is not trusted, so its clients share the larger limit on logins.
+		if IsRemote(resolved) != x.isRemote || CallerOf(resolved).Proxied {
+			t.Errorf("%s with %s: the caller is %+v", x.host, x.header, CallerOf(resolved))
+		}
 	}
 }
