@@ -98,10 +98,10 @@ func TestDocumentHasEveryNumber(t *testing.T) {
 	}
 }
 
-func TestLastFeatureBitStaysReserved(t *testing.T) {
-	const furtherWord = 1 << 63
-	if name, taken := featureNames[furtherWord]; taken || Features&furtherWord != 0 {
-		t.Errorf("the feature %q has bit 63, which is reserved to announce a further word", name)
+func TestNoFeatureBitIsAdded(t *testing.T) {
+	const unusedBits = 1<<32 | 1<<63
+	if got := ^(Features | FeatureRuns); got != unusedBits {
+		t.Errorf("the unused feature bits are %#x, want %#x: use a new opcode or version, as CONTRIBUTING.md describes", got, uint64(unusedBits))
 	}
 }
 

@@ -4,7 +4,7 @@ package protocol
 // that the broker also has. That subset applies until the connection ends. If either side lacks a feature, the protocol
 // works as it does without it.
 //
-// Bit 63 is reserved to announce a further word of features.
+// The list is complete. The protocol now grows by new opcodes and by the versions that HELLO negotiates.
 const (
 	// FeatureSessionCredit: requests of sessions and waits (Opcode.UsesSessionCredit) have their own credit, of the same
 	// size as the credit for all other requests. A session also has the pop slots 0 to MaxPopSlotWide.
