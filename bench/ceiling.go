@@ -12,8 +12,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/bench/rig"
 )
 
 // EchoCommand is the hidden subcommand of "leasemq bench" that runs the echo server.

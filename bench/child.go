@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/leasemq/leasemq/bench/internal/rig"
+	"github.com/leasemq/leasemq/internal/bench/rig"
 )
 
 // readyMark precedes the address in the line that a broker logs when clients can connect.

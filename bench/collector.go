@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/leasemq/leasemq/bench/internal/rig"
+	"github.com/leasemq/leasemq/internal/bench/rig"
 )
 
 // The load generator shares the machine with the broker. With Go's default setting, its few MiB of live memory would be

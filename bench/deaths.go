@@ -9,9 +9,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/admin"
+	"github.com/leasemq/leasemq/internal/bench/rig"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )

@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/bench/rig"
 )
 
 // delayWorkload implements "leasemq bench delay".

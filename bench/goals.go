@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/leasemq/leasemq/bench/internal/rig"
+	"github.com/leasemq/leasemq/internal/bench/rig"
 )
 
 // Goal is a bound for one result of a report, such as "p99<=1ms", "send.rate>=350000" or "renewals>=1".

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/leasemq/leasemq/bench/internal/rig"
+	"github.com/leasemq/leasemq/internal/bench/rig"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )

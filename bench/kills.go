@@ -13,9 +13,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/leasemq/leasemq/bench/internal/relay"
-	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/bench/relay"
+	"github.com/leasemq/leasemq/internal/bench/rig"
 	"github.com/leasemq/leasemq/protocol"
 )
 

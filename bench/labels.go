@@ -19,8 +19,6 @@ var laneMeanings = map[string]string{
 	"send_to_handler": "from a send until a handler starts",
 	"receive_to_ack":  "from the start of a handler until its ack is confirmed",
 	"handler_to_ack":  "from the start of a handler until its ack is confirmed",
-	"alone":           "sends before the backlog is read",
-	"alone again":     "sends after the backlog is read",
 	"plain":           "sends without a delay",
 	"delayed":         "sends with a delay",
 	"delivery":        "from a message's due time until a consumer has it",
@@ -29,12 +27,8 @@ var laneMeanings = map[string]string{
 	"lease_end":       "how late an unrelated group gets the jobs of its expired leases",
 	"quiet":           "the heartbeats of one connection, without other load",
 	"busy":            "the heartbeats of one connection, beside sends and waiting pops",
-	"before":          "from send to consumer in the healthy group, before the outage",
-	"during":          "the same during the outage",
-	"after":           "the same while the retrying jobs finish",
 	"send_to_pop":     "from a healthy client's send until its pop returns",
 	"new_client":      "until a new client has its first message",
-	"write":           "one write and its flush",
 }
 
 // counterLabels has the plain name of each counter. A counter with an empty label appears only in JSON and in goals.
@@ -62,7 +56,6 @@ var counterLabels = map[string]string{
 	"given_to_the_dead":        "jobs delivered to a dead worker",
 	"cut_jobs":                 "jobs whose connection was cut",
 	"repeated_jobs":            "jobs repeated after the cut",
-	"sends_kept_percent":       "",
 	"share_of_burst_percent":   "",
 	"share_sustained_percent":  "",
 	"delayed_percent_of_plain": "delayed send rate (% of the plain rate)",
@@ -76,35 +69,15 @@ var counterLabels = map[string]string{
 	"heartbeat_cpu_percent":    "CPU time for heartbeats (% of a core)",
 	"log_bytes":                "final size of the log (bytes)",
 	"log_bytes_most":           "peak size of the log (bytes)",
-	"unsettled_bytes":          "size of the unfinished messages (bytes)",
 	"memory_bytes_most":        "peak memory of the broker (bytes)",
 	"memory_bytes_growth":      "growth of memory in the second half (bytes)",
 	"snapshot_bytes_most":      "peak size of a snapshot (bytes)",
 	"snapshot_bytes_growth":    "growth of snapshots in the second half (bytes)",
-	"bytes_a_job":              "memory per retrying job (bytes)",
-	"done":                     "jobs done after the outage",
-	"not_done":                 "jobs never done",
 	"connections_cut":          "connections that the broker closed as unread",
-	"heap_mb_before":           "broker's heap before the outage, with its ballast (MiB)",
-	"log_mb_before":            "log written before the outage (MiB)",
-	"rss_anon_mb_before":       "broker's memory before the outage (MiB)",
-	"heap_mb_during":           "broker's heap during the outage, with its ballast (MiB)",
-	"log_mb_during":            "log written during the outage (MiB)",
-	"rss_anon_mb_during":       "broker's memory during the outage (MiB)",
-	"heap_mb_after":            "broker's heap after the outage, with its ballast (MiB)",
-	"log_mb_after":             "log written after the outage (MiB)",
-	"rss_anon_mb_after":        "broker's memory after the outage (MiB)",
 }
 
 // counterLabel returns the plain name of a counter, or "" if reports for people omit it.
 func (r *Report) counterLabel(name string) string {
-	// Only a broker on Linux reports its memory. The heap is the second choice, because its ballast takes no memory.
-	for _, phase := range outagePhases {
-		memory, heap := "rss_anon_mb_"+phase, "heap_mb_"+phase
-		if hasMemory := r.Counters[memory] > 0; name == heap && hasMemory || name == memory && !hasMemory {
-			return ""
-		}
-	}
 	if label, ok := counterLabels[name]; ok {
 		return label
 	}

@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/leasemq/leasemq/bench/internal/rig"
+	"github.com/leasemq/leasemq/internal/bench/rig"
 )
 
 // Lane collects the measurements of one kind of operation in a report, such as sends, pops with their acks, or the time

@@ -10,9 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/bench/rig"
 )
 
 // handling describes how a load sends its messages and how its consumers handle them.

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/bench/rig"
 )
 
 // loadTaker is one consumer of a load.

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/bench/rig"
 )
 
 // Point is one sample of a run. It covers the interval since the previous sample.

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/leasemq/leasemq/bench/internal/rig"
+	"github.com/leasemq/leasemq/internal/bench/rig"
 	"github.com/leasemq/leasemq/protocol"
 )
 

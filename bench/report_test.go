@@ -95,32 +95,6 @@ func TestReportAsText(t *testing.T) {
 	}
 }
 
-// The broker's heap includes its ballast, so it would contradict the memory that the report states.
-func TestReportShowsMemoryInsteadOfTheHeap(t *testing.T) {
-	r := &Report{Counters: map[string]uint64{}}
-	r.count("heap_mb_during", 39)
-	r.count("rss_anon_mb_during", 21)
-	if shown := r.shownCounters(); len(shown) != 1 || shown[0].Value != "21" {
-		t.Errorf("the report shows %v", shown)
-	}
-}
-
-func TestReportShowsTheHeapIfTheMemoryIsUnknown(t *testing.T) {
-	r := &Report{Counters: map[string]uint64{}}
-	r.count("heap_mb_during", 39)
-	r.count("rss_anon_mb_during", 0)
-	sweep := &Sweep{rounds: 2, planned: 2, runs: [][]*Report{{r, r}}}
-	var text strings.Builder
-	for _, write := range []func(io.Writer){r.Text, sweep.Text} {
-		text.Reset()
-		write(&text)
-		wantParts(t, text.String(), "heap during the outage, with its ballast (MiB)\t39")
-		if strings.Contains(text.String(), "memory during") {
-			t.Errorf("the unknown memory is shown:\n%s", &text)
-		}
-	}
-}
-
 // The page is well formed, loads nothing, and shows text as text.
 func TestReportAsPage(t *testing.T) {
 	var b bytes.Buffer

@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/admin"
+	"github.com/leasemq/leasemq/internal/bench/rig"
 )
 
 const (

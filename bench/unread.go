@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/leasemq/leasemq/bench/internal/rig"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/bench/rig"
 	"github.com/leasemq/leasemq/protocol"
 )
 

@@ -21,7 +21,7 @@ const (
 )
 
 // pacedLanes are the lanes that should reach Settings.Rate.
-var pacedLanes = []string{"send", "send_to_handler", "before", "during", "after"}
+var pacedLanes = []string{"send", "send_to_handler"}
 
 // noteDoubt adds a note that explains why the result cannot be trusted, and a warning that points to it.
 func (run *Run) noteDoubt(format string, args ...any) {

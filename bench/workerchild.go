@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/leasemq/leasemq/bench/internal/rig"
+	"github.com/leasemq/leasemq/internal/bench/rig"
 )
 
 // WorkerEvent is an event in a worker process, which prints it to standard output as one line of JSON.

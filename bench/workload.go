@@ -30,7 +30,7 @@ type About struct {
 
 // Workloads returns a new value of each workload.
 func Workloads() []Workload {
-	return []Workload{&sendWorkload{}, &consumeWorkload{}, &e2eWorkload{}, &sustainedWorkload{}, &mixedWorkload{}, &coldWorkload{}, &delayWorkload{}, &deathsWorkload{}, &killsWorkload{}, &heartbeatWorkload{}, &outageWorkload{}, &workWorkload{}, &unreadWorkload{}, &keptWorkload{}, &ceilingWorkload{}, &diskWorkload{}}
+	return []Workload{&sendWorkload{}, &consumeWorkload{}, &e2eWorkload{}, &sustainedWorkload{}, &mixedWorkload{}, &delayWorkload{}, &deathsWorkload{}, &killsWorkload{}, &heartbeatWorkload{}, &workWorkload{}, &unreadWorkload{}, &ceilingWorkload{}}
 }
 
 // Settings are the settings that workloads share.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/leasemq/leasemq/bench/drill"
+	"github.com/leasemq/leasemq/internal/bench/drill"
 )
 
 func (a *app) longCommand() *cobra.Command {

@@ -44,7 +44,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/leasemq/leasemq/bench/drill"
+	"github.com/leasemq/leasemq/internal/bench/drill"
 	"github.com/leasemq/leasemq/internal/system/cpusteal"
 )
 

@@ -5,7 +5,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/leasemq/leasemq/bench/drill"
+	"github.com/leasemq/leasemq/internal/bench/drill"
 )
 
 // table writes the rows of a report.

@@ -26,8 +26,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/leasemq/leasemq/bench/internal/rig"
-	"github.com/leasemq/leasemq/bench/internal/versions"
+	"github.com/leasemq/leasemq/internal/bench/rig"
+	"github.com/leasemq/leasemq/internal/bench/versions"
 )
 
 // trialPackage has the rows. It is compiled against each version's client.

@@ -15,7 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/leasemq/leasemq/bench/internal/versions"
+	"github.com/leasemq/leasemq/internal/bench/versions"
 )
 
 // workerPackage is compiled against each version's client.

@@ -7,7 +7,7 @@ import (
 	"os"
 	"syscall"
 
-	"github.com/leasemq/leasemq/bench/internal/versions"
+	"github.com/leasemq/leasemq/internal/bench/versions"
 )
 
 // A trial has two hosts, which a veth pair connects. The brokers, the proxy and the spare worker run in the trial's own

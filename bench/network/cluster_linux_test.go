@@ -22,8 +22,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/leasemq/leasemq/bench"
-	"github.com/leasemq/leasemq/bench/drill"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/bench/drill"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 

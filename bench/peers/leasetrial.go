@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/leasemq/leasemq/bench/internal/relay"
+	"github.com/leasemq/leasemq/internal/bench/relay"
 )
 
 // deliveryPatience is how long a new message may take to reach an idle worker.

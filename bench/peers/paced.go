@@ -11,7 +11,7 @@ import (
 
 	"github.com/HdrHistogram/hdrhistogram-go"
 
-	"github.com/leasemq/leasemq/bench/internal/rig"
+	"github.com/leasemq/leasemq/internal/bench/rig"
 )
 
 // endToEnd sends at a fixed rate, and measures the time from a message's send until a consumer has its body.

@@ -14,8 +14,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/leasemq/leasemq/bench/drill"
 	"github.com/leasemq/leasemq/bench/powercut/internal/disk"
+	"github.com/leasemq/leasemq/internal/bench/drill"
 )
 
 const (

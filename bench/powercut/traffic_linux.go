@@ -11,9 +11,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/leasemq/leasemq/bench/drill"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/admin"
+	"github.com/leasemq/leasemq/internal/bench/drill"
 )
 
 const (

@@ -181,15 +181,6 @@ func isFile(path string) bool {
 	return err == nil && !info.IsDir()
 }
 
-// refuseBackup returns an error if dir holds a backup. Commands call it before they write to a data directory.
-func refuseBackup(dir string) error {
-	if !backup.IsIn(dir) {
-		return nil
-	}
-	return fmt.Errorf(
-		"this is a backup, and writing to it would ruin it. Restore it first: leasemq restore %s --data DIR", dir)
-}
-
 func (a *app) restoreCommand() *cobra.Command {
 	var data string
 	var newIdentity bool

@@ -16,8 +16,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/leasemq/leasemq/bench"
-	"github.com/leasemq/leasemq/bench/echo"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/bench/echo"
 	"github.com/leasemq/leasemq/internal/system/logline"
 )
 

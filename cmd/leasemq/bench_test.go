@@ -274,18 +274,6 @@ func TestBenchThatIsAborted(t *testing.T) {
 	}
 }
 
-// Of 4,000 messages one of six stays: the log keeps these and a few files.
-func TestBenchKept(t *testing.T) {
-	t.Parallel()
-	r := leasemq(t, nil, strings.Fields("bench kept --io staged --size 1000 --messages 4000 --rate 8000 --delayed 100 --delay 200ms --still 1s --segment-size 1MiB --check -o json --dir "+t.TempDir())...)
-	report := checkRate(t, r, 4000)
-	needed, _ := report["unsettled_bytes"].(float64)
-	kept, _ := report["log_bytes"].(float64)
-	if needed < 666*1000 || kept < needed || report["log_bytes_most"].(float64) < kept {
-		t.Errorf("the log has %v bytes, had %v, and %v are not settled", kept, report["log_bytes_most"], needed)
-	}
-}
-
 // The time may be over before the messages are. (Under always there may be nothing until then: even REGISTER waits for a flush.)
 func TestBenchEndsByTime(t *testing.T) {
 	t.Parallel()
@@ -373,25 +361,6 @@ func TestBenchScenario(t *testing.T) {
 		if r := leasemq(t, nil, strings.Fields("bench mixed --addr "+b.Addr+" "+wrong)...); r.code != exitUsage {
 			t.Errorf("%s: exit code %d, %s", wrong, r.code, r.stderr)
 		}
-	}
-}
-
-// The backlog is read while others send.
-func TestBenchCold(t *testing.T) {
-	testsize.NeedLong(t, "it sends at full speed, which stalls other tests")
-	args := "bench cold --io staged --size 256 --batch 16 --producers 2 --consumers 2 --backlog 4MiB --check --dir "
-	report := checkRate(t, measure(t, 200*time.Millisecond, args+t.TempDir()), 0)
-	checkHeartbeats(t, report)
-	if _, ok := report["sends_kept_percent"].(float64); !ok {
-		t.Error("the report has no sends_kept_percent")
-	}
-	done := map[string]bool{}
-	for _, lane := range report["lanes"].([]any) {
-		l := lane.(map[string]any)
-		done[l["lane"].(string)] = l["messages"].(float64) > 0
-	}
-	if !done["pop_ack"] || !done["alone"] || !done["send"] || !done["alone again"] {
-		t.Errorf("lanes with messages: %v", done)
 	}
 }
 
@@ -491,32 +460,6 @@ func TestBenchHeartbeat(t *testing.T) {
 	}
 }
 
-// Jobs that fail for a while are all done in the end, and another group's messages are measured meanwhile.
-func TestBenchOutage(t *testing.T) {
-	t.Parallel()
-	args := "bench outage --embedded --io staged --messages 3000 --rate 500 --calm 300ms --outage 1m --scale 0.01 --check -o json --dir " + t.TempDir()
-	r := leasemq(t, nil, strings.Fields(args)...)
-	if r.code != exitOK {
-		t.Fatalf("exit code %d: %s", r.code, r.stderr)
-	}
-	report := object(t, r.stdout)
-	checkZeroGoals(t, report, "not_done", "dead_letters", "before.errors", "during.errors", "after.errors")
-	if report["done"] != 3000.0 || report["failed_attempts"].(float64) == 0 || report["log_mb_during"] == nil {
-		t.Errorf("%v done, %v attempts failed, %v MiB of log", report["done"], report["failed_attempts"], report["log_mb_during"])
-	}
-	// How many messages fall into each of the short phases depends on the machine.
-	measured := 0.0
-	for _, lane := range report["lanes"].([]any) {
-		measured += lane.(map[string]any)["messages"].(float64)
-	}
-	if measured == 0 {
-		t.Error("no message of the other group was measured")
-	}
-	if r := leasemq(t, nil, strings.Fields("bench outage --embedded --scale 0")...); r.code != exitUsage {
-		t.Errorf("exit code %d: %s", r.code, r.stderr)
-	}
-}
-
 // Leases that a run is to be beside are held by sessions that are live.
 func TestBenchBesideLeases(t *testing.T) {
 	t.Parallel()
@@ -565,11 +508,6 @@ func TestBenchExplainsMistakes(t *testing.T) {
 		args := strings.Fields("bench send --messages 64 --window 1 --addr " + b.Addr + " " + mistake)
 		wantAll(t, leasemq(t, nil, args...).stderr, want)
 	}
-}
-
-func TestBenchDisk(t *testing.T) {
-	t.Parallel()
-	checkRate(t, measure(t, 300*time.Millisecond, "bench disk --dir "+t.TempDir()), 0)
 }
 
 // The client that works is measured while the others connect, which can take longer than the run.

@@ -51,11 +51,3 @@ func TestMistakesInTheFirstUserAreRefused(t *testing.T) {
 		}
 	}
 }
-
-func TestNoOtherMachineGetsInBeforeTheFirstUserExists(t *testing.T) {
-	t.Parallel()
-	f := brokerFlags{listenAnywhere: true, firstUser: firstUserFlags{name: "admin"}}
-	if f.admitsAnyone() {
-		t.Error("--listen-anywhere admits anyone beside --first-user")
-	}
-}

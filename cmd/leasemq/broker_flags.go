@@ -12,125 +12,148 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/internal/config/settings"
+	"github.com/leasemq/leasemq/internal/server"
 	"github.com/leasemq/leasemq/internal/text/nearest"
 )
 
-type brokerFlags struct {
-	listen           hostPort // empty if there is no port without TLS
-	listenAnywhere   bool
-	tls              tlsFlags
-	cluster          clusterFlags
-	data             string
-	profiles         string
-	http             string
-	httpTLS          bool
-	httpAnywhere     bool
-	httpHosts        []string
-	console          string
-	firstUser        firstUserFlags
-	metricsToken     string
-	api              string
-	apiTLS           bool
-	apiClientCert    choice // empty if the setting is not given
-	trustedProxies   []string
-	shard            string
-	assumeOutbox     bool
-	fsync, io        choice
-	segment          byteSize
-	level, logFormat choice
-
-	retention                         time.Duration
-	retentionSize, hardSize, snapshot byteSize
-	watermark                         watermarkFlag
-	limits                            limitFlag
-}
-
-// define adds the broker's settings to flags. Each setting can also come from the configuration file or the
-// environment. A setting that can change at run time also needs an entry in reloads.
-func (f *brokerFlags) define(flags *pflag.FlagSet) {
-	f.fsync = oneOf("always", "interval", "never")
-	f.io = oneOf("auto", "mapped", "staged")
-	f.level, f.logFormat = oneOf("info", "debug", "warn", "error"), oneOf("text", "json")
-	f.listen = defaultAddr
-	flags.Var(portOrNone{&f.listen}, "listen",
+// defineBrokerFlags adds the broker's settings to flags, and binds them to f. Each setting can also come from the
+// configuration file or the environment.
+func defineBrokerFlags(flags *pflag.FlagSet, f *server.Config) {
+	f.Listen = defaultAddr
+	flags.Var(portOrNone{(*hostPort)(&f.Listen)}, "listen",
 		"address for connections without TLS; port 0 picks a free port, and none allows only TLS. --addr is an alias")
-	flags.BoolVar(&f.listenAnywhere, "listen-anywhere", false,
+	flags.BoolVar(&f.ListenAnywhere, "listen-anywhere", false,
 		"allow ports without TLS on addresses that other machines can reach, and admit their clients "+
 			"even if there are no users, except on --api; for trusted networks only")
-	f.tls.define(flags)
-	f.cluster.define(flags)
-	flags.StringVar(&f.data, "data", "leasemq-data",
+	defineTLSFlags(flags, &f.TLS)
+	defineClusterFlags(flags, &f.Cluster)
+	flags.StringVar(&f.Data, "data", "leasemq-data",
 		"`DIR` where the broker stores its data; it is created if it does not exist")
-	flags.Var(&f.fsync, "fsync",
+	flags.Var(wordIn(&f.Fsync, "always", "interval", "never"), "fsync",
 		"flush policy. always: flush before each answer. interval: a power loss can lose about the last 100 ms, "+
 			"or 200 ms under heavy load, but kill -9 loses nothing. never: for tests only")
-	flags.Var(&f.io, "io",
+	flags.Var(wordIn(&f.IO, "auto", "mapped", "staged"), "io",
 		"how the log and the index are written: mapped uses mmap, staged uses pwrite, and auto keeps the directory's mode. "+
 			"A single broker's new directory on ext4 or XFS is usually mapped; the broker logs its mode and the reason")
-	flags.Var(&f.segment, "segment-size",
+	flags.Var((*byteSize)(&f.SegmentBytes), "segment-size",
 		"size of each log file; an existing data directory keeps its size (default 32MiB)")
-	durationVar(flags, &f.retention, "retention", 72*time.Hour,
+	durationVar(flags, &f.Retention, "retention", 72*time.Hour,
 		"how long to keep messages after every group is done with them; 0 keeps them forever")
-	flags.Var(&f.retentionSize, "retention-size",
+	flags.Var((*byteSize)(&f.RetentionBytes), "retention-size",
 		"log size above which done messages are deleted before --retention ends (default: no limit)")
-	flags.Var(&f.hardSize, "retention-hard-size",
+	flags.Var((*byteSize)(&f.RetentionHardBytes), "retention-hard-size",
 		"log size above which the oldest messages are deleted even if a group still needs them; the broker counts "+
 			"and logs these (default: never)")
-	flags.Var(&f.snapshot, "snapshot-every",
+	flags.Var((*byteSize)(&f.SnapshotBytes), "snapshot-every",
 		"amount of log between two snapshots, which bounds what a restart replays; it grows up to fourfold while "+
 			"the state is large (default 256MiB)")
-	f.watermark = broker.AutoWatermark
-	flags.Var(&f.watermark, "watermark",
+	f.Watermark = broker.AutoWatermark
+	flags.Var((*watermarkFlag)(&f.Watermark), "watermark",
 		"disk usage in percent above which sends are refused. auto keeps free space equal to a ninth of the broker's "+
 			"data, but at least 1 GiB and at most a tenth of the disk. 0 keeps only the reserve for acks and snapshots")
-	flags.Var(&f.limits, "limit",
+	flags.Var(&limitFlag{&f.Limits}, "limit",
 		"set a limit, such as sequences=64M; can be repeated. docs/reference/limits.md and 'leasemq stats' "+
 			"list the limits")
-	flags.StringVar(&f.shard, "shard", "",
+	flags.StringVar(&f.Shard, "shard", "",
 		"`NAME` of the shard that this broker or cluster serves; a new shard stores no messages before 'leasemq shard set' (default: none)")
-	flags.BoolVar(&f.assumeOutbox, "assume-outbox", false,
+	flags.BoolVar(&f.AssumeOutbox, "assume-outbox", false,
 		"let a wait by unique key look for a job that has not been sent yet, even if no outbox relay has connected")
-	flags.StringVar(&f.firstUser.name, "first-user", "",
+	flags.StringVar(&f.FirstUser.Name, "first-user", "",
 		"`NAME` of a user with all rights that the broker creates at its start if it has no users (default: none)")
-	flags.StringVar(&f.firstUser.passwordFile, "first-user-password-file", "",
+	flags.StringVar(&f.FirstUser.PasswordFile, "first-user-password-file", "",
 		"`FILE` whose first line is the password with which --first-user is created (default: none)")
-	flags.StringVar(&f.http, "http", "",
+	flags.StringVar(&f.HTTP, "http", "",
 		"`HOST:PORT` where the console, /metrics, /healthz and /readyz are served; port 0 picks a free port "+
 			"(default: nowhere)")
-	flags.BoolVar(&f.httpTLS, "http-tls", false,
+	flags.BoolVar(&f.HTTPTLS, "http-tls", false,
 		"serve --http over HTTPS with --tls-cert and --tls-key. Other machines can then connect; they need a user "+
 			"for the console and a token for metrics")
-	flags.BoolVar(&f.httpAnywhere, "http-anywhere", false,
+	flags.BoolVar(&f.HTTPAnywhere, "http-anywhere", false,
 		"let other machines reach --http without TLS and read metrics without a token; without TLS, this "+
 			"disables the console on that port")
-	flags.StringVar(&f.console, "console", "",
+	flags.StringVar(&f.Console, "console", "",
 		"`HOST:PORT` of a further port that serves only the console, without TLS; the usual port is 7656. An address "+
 			"that other machines can reach needs --listen-anywhere (default: nowhere)")
-	flags.StringSliceVar(&f.httpHosts, "http-host", nil,
+	flags.StringSliceVar(&f.HTTPHosts, "http-host", nil,
 		"host `NAMES` under which a reverse proxy serves --http, --console or --api, separated by commas (default: only localhost)")
-	flags.StringSliceVar(&f.trustedProxies, "trusted-proxy", nil,
+	flags.StringSliceVar(&f.TrustedProxies, "trusted-proxy", nil,
 		"IP `ADDRESSES` or networks of reverse proxies, separated by commas; --http and --api take the address of "+
 			"their clients from X-Forwarded-For (default: none)")
-	flags.StringVar(&f.metricsToken, "metrics-token-file", "",
+	flags.StringVar(&f.MetricsTokenFile, "metrics-token-file", "",
 		"`FILE` whose first line is the bearer token that requests for metrics must present (default: this "+
 			"machine needs none)")
-	flags.StringVar(&f.api, "api", "",
+	flags.StringVar(&f.API, "api", "",
 		"`HOST:PORT` of the HTTP API, with which programs send jobs and read their results; the usual port is 7653 "+
 			"(default: nowhere)")
-	flags.BoolVar(&f.apiTLS, "api-tls", false,
+	flags.BoolVar(&f.APITLS, "api-tls", false,
 		"serve --api over HTTPS with --tls-cert and --tls-key. Other machines can then connect; they need a user")
-	f.apiClientCert = choice{from: []string{"required", "none"}}
-	flags.Var(&f.apiClientCert, "api-client-cert",
+	flags.Var(&word{&f.APIClientCert, []string{"required", "none"}}, "api-client-cert",
 		"whether callers of --api need a certificate from --tls-client-ca, in addition to their password (default: "+
 			"required if that CA and --api-tls are set)")
-	flags.StringVar(&f.profiles, "profile", "",
+	flags.StringVar(&f.Profiles, "profile", "",
 		"`HOST:PORT` where profiles for go tool pprof are served; use a loopback address (default: nowhere)")
-	flags.Var(&f.level, "log-level", "lowest severity that is logged")
-	flags.Var(&f.logFormat, "log-format", "format of the log lines")
+	defineLogFlags(flags, &f.LogLevel, &f.LogFormat)
+}
+
+func defineLogFlags(flags *pflag.FlagSet, level, format *string) {
+	flags.Var(wordIn(level, "info", "debug", "warn", "error"), "log-level", "lowest severity that is logged")
+	flags.Var(wordIn(format, "text", "json"), "log-format", "format of the log lines")
+}
+
+func defineTLSFlags(flags *pflag.FlagSet, f *server.TLSConfig) {
+	flags.Var((*hostPort)(&f.Listen), "tls-listen",
+		"address for TLS connections, in addition to --listen; the usual port is 7651 (default: nowhere)")
+	flags.StringVar(&f.Cert, "tls-cert", "",
+		"`FILE` with the broker's certificate chain in PEM format; 'leasemq cert dev' creates one for testing")
+	flags.StringVar(&f.Key, "tls-key", "",
+		"`FILE` with the certificate's private key; only the broker's user or group may have read access")
+	flags.StringVar(&f.ClientCA, "tls-client-ca", "",
+		"`FILE` with the CA certificates that verify client certificates on --tls-listen and with --api-tls "+
+			"(default: clients need none)")
+	flags.Var(wordIn(&f.ClientCert, "required", "optional"), "tls-client-cert",
+		"whether clients of --tls-listen must present a certificate when --tls-client-ca is set")
+}
+
+func defineClusterFlags(flags *pflag.FlagSet, f *server.ClusterConfig) {
+	flags.StringVar(&f.Node, "node", "", "`NAME` of this node in --cluster (default: a single broker)")
+	flags.StringSliceVar(&f.Members, "cluster", nil,
+		"every node of the cluster as `NAME=HOST:PORT` of its peer port, separated by commas; usually 3 or 5 nodes, "+
+			"and port 7660 (default: a single broker)")
+	flags.StringVar(&f.Listen, "cluster-listen", "",
+		"`HOST:PORT` where this node listens for the other nodes, if they reach it through NAT or a container's port "+
+			"mapping (default: its address in --cluster)")
+	flags.StringVar(&f.SecretFile, "cluster-secret-file", "",
+		"`FILE` whose first line is the secret that all nodes share; it needs at least 16 characters (default: none)")
+	flags.StringVar(&f.ExtraSecretFile, "cluster-extra-secret-file", "",
+		"`FILE` with a second secret that this node accepts from other nodes while the secret is being changed; "+
+			"the file may be empty (default: none)")
+	flags.Var(wordIn(&f.TLS, "auto", "always", "never"), "cluster-tls",
+		"whether traffic between nodes is encrypted, which needs no certificates; auto encrypts unless all addresses "+
+			"in --cluster are on the loopback. All nodes must agree")
+}
+
+// portOrNone is a flag that takes an address or "none".
+type portOrNone struct{ *hostPort }
+
+func (p portOrNone) Type() string { return "HOST:PORT|none" }
+
+func (p portOrNone) String() string {
+	if p.hostPort == nil || *p.hostPort == "" {
+		return "none"
+	}
+	return string(*p.hostPort)
+}
+
+func (p portOrNone) Set(s string) error {
+	if s == "none" {
+		*p.hostPort = ""
+		return nil
+	}
+	return p.hostPort.Set(s)
 }
 
 // limitFlag is a flag that sets limits of the broker. It takes NAME=COUNT pairs, separated by commas.
-type limitFlag struct{ limits broker.Limits }
+type limitFlag struct{ limits *broker.Limits }
 
 var _ settings.Section = (*limitFlag)(nil)
 

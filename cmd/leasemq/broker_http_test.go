@@ -67,7 +67,7 @@ func TestHTTPPort(t *testing.T) {
 		t.Errorf("the console: %d %s", code, text)
 	}
 
-	// The second broker gives up after lockWait. A busy machine may not get both answers in that time.
+	// The second broker gives up after server.LockWait. A busy machine may not get both answers in that time.
 	setenv(t, "GOGC", "100") // so that the broker leaves the collector of this process alone
 	eventually(t, "the answers of a broker that waits", func() error {
 		var log logtest.Buffer

@@ -38,6 +38,7 @@ import (
 	"github.com/leasemq/leasemq/internal/cluster/peer"
 	"github.com/leasemq/leasemq/internal/gateway"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
+	"github.com/leasemq/leasemq/internal/server"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
@@ -256,9 +257,6 @@ func TestEveryEntranceLimitsGuessing(t *testing.T) {
 	}
 	eventually(t, "ada is added", func() error { return addAda(t, nodes.leader(t, 0).plain) })
 	actAs(t, "ada", rightSecret)
-	if _, err := readSecret(writeSecret(t, "fifteen-letters")); err == nil {
-		t.Error("the peer port, which has no limit, may have a short secret")
-	}
 	// On a loaded machine the lead may move, which closes connections and puts another node's limit in charge.
 	const rounds = 3
 	for round := 1; ; round++ {
@@ -290,7 +288,7 @@ func tryEntrances(t *testing.T, entrances []entrance, leader *testNode) (failure
 		covered[e.flag], byLimit[e.limit] = true, append(byLimit[e.limit], e)
 	}
 	flags := pflag.NewFlagSet("broker", pflag.ContinueOnError)
-	new(brokerFlags).define(flags)
+	defineBrokerFlags(flags, new(server.Config))
 	flags.VisitAll(func(f *pflag.Flag) {
 		if kind, _ := pflag.UnquoteUsage(f); strings.HasPrefix(kind, "HOST:PORT") && !covered[f.Name] && !portsWithoutSecret[f.Name] {
 			t.Errorf("--%s opens a port: add its entrances to openEntrances, or the flag to portsWithoutSecret", f.Name)

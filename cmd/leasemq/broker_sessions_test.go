@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/bench"
-	"github.com/leasemq/leasemq/bench/drill"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/admin"
+	"github.com/leasemq/leasemq/internal/bench/drill"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"

@@ -13,6 +13,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/madefile"
 	"github.com/leasemq/leasemq/internal/config/settings"
+	"github.com/leasemq/leasemq/internal/server"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 )
 
@@ -28,7 +29,7 @@ func writeConfig(t *testing.T, text string) (path string) {
 // threeOf are three values of a setting that are not its default.
 func threeOf(t *testing.T, f *pflag.Flag) [3]string {
 	t.Helper()
-	if choice, ok := f.Value.(*choice); ok {
+	if choice, ok := f.Value.(*word); ok {
 		return [3]string{choice.from[len(choice.from)-1], choice.from[1], choice.from[len(choice.from)-1]}
 	}
 	values, ok := map[string][3]string{
@@ -59,12 +60,12 @@ func TestEverySettingComesFromFileEnvironmentAndFlag(t *testing.T) {
 			}
 			file := writeConfig(t, "# a comment\n"+line+"\n")
 			given := pflag.NewFlagSet("", pflag.ContinueOnError)
-			new(brokerFlags).define(given)
+			defineBrokerFlags(given, new(server.Config))
 			is := func(value, from, at string) {
 				t.Helper()
 				s := newApp(t).gatherSettings(given, file)
 				probe := pflag.NewFlagSet("", pflag.ContinueOnError)
-				new(brokerFlags).define(probe)
+				defineBrokerFlags(probe, new(server.Config))
 				if err := probe.Set(f.Name, value); err != nil {
 					t.Fatal(err)
 				}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/server"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
@@ -105,8 +106,8 @@ func TestStopDoesNotWaitForClients(t *testing.T) {
 	if err := b.Stop(patience); err != nil {
 		t.Fatal(err)
 	}
-	if took := time.Since(began); took < drainTime {
-		t.Errorf("it stopped after %v, but a client that does not read has %v", took, drainTime)
+	if took := time.Since(began); took < server.DrainTime {
+		t.Errorf("it stopped after %v, but a client that does not read has %v", took, server.DrainTime)
 	}
 	<-asking
 	b = startBroker(t, b.Dir, b.Addr)

@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/config/hostport"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -192,7 +193,7 @@ func (a *app) clientInfo() string {
 }
 
 const (
-	defaultHost = "127.0.0.1"
+	defaultHost = hostport.DefaultHost
 	defaultPort = "7650"
 	defaultAddr = defaultHost + ":" + defaultPort
 
@@ -207,7 +208,7 @@ func (h *hostPort) Type() string   { return "HOST:PORT" }
 func (h *hostPort) String() string { return string(*h) }
 
 func (h *hostPort) Set(s string) error {
-	addr, err := parseAddr(s)
+	addr, err := hostport.Parse(s, defaultPort)
 	if err != nil {
 		return err
 	}
@@ -225,41 +226,12 @@ func (l *addrList) Set(s string) error {
 	addrs := strings.Split(s, ",")
 	for i := range addrs {
 		var err error
-		if addrs[i], err = parseAddr(addrs[i]); err != nil {
+		if addrs[i], err = hostport.Parse(addrs[i], defaultPort); err != nil {
 			return err
 		}
 	}
 	*l = addrList(strings.Join(addrs, ","))
 	return nil
-}
-
-var errAddr = errors.New("an address like 127.0.0.1:7650, localhost, :7650 or [::1]:7650 is needed")
-
-// parseAddr reads HOST:PORT, HOST, :PORT or PORT. An IPv6 address that stands alone needs no brackets.
-func parseAddr(s string) (string, error) { return parseAddrOr(s, defaultPort) }
-
-// parseAddrOr is parseAddr with another default port.
-func parseAddrOr(s, defaultPort string) (string, error) {
-	s = strings.TrimSpace(s)
-	host, port, err := net.SplitHostPort(s)
-	if err != nil { // s is only a host or only a port
-		host, port = s, defaultPort
-		if inner, ok := strings.CutPrefix(s, "["); ok && strings.HasSuffix(s, "]") {
-			host = strings.TrimSuffix(inner, "]")
-		}
-		if strings.Trim(s, "0123456789") == "" {
-			host, port = defaultHost, s
-		}
-	}
-	isName := !strings.ContainsAny(host, ":/[]@, \t")
-	literal, _, _ := strings.Cut(host, "%") // strip the zone of an IPv6 address
-	if s == "" || port == "" || !isName && net.ParseIP(literal) == nil {
-		return "", errAddr
-	}
-	if _, err := net.LookupPort("tcp", port); err != nil {
-		return "", errAddr
-	}
-	return net.JoinHostPort(host, port), nil
 }
 
 // withoutPassword hides everything before the last "@", so that an error does not show the password of a URL.

@@ -38,6 +38,12 @@ type word struct {
 	from  []string
 }
 
+// wordIn makes a word, and stores the first of words in p as the default.
+func wordIn(p *string, words ...string) *word {
+	*p = words[0]
+	return &word{p, words}
+}
+
 func (w *word) String() string  { return *w.value }
 func (w *word) Type() string    { return strings.Join(w.from, "|") }
 func (w *word) words() []string { return w.from }

@@ -15,6 +15,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/summary"
+	"github.com/leasemq/leasemq/internal/server"
 	"github.com/leasemq/leasemq/internal/text/timetext"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -116,7 +117,7 @@ func (a *app) printMembers(w io.Writer, s *admin.ClusterStatus) {
 
 func checkNodeNames(_ *cobra.Command, args []string) error {
 	for _, name := range args {
-		if !nodeName.MatchString(name) {
+		if !server.IsNodeName(name) {
 			return fmt.Errorf("%q is not the name of a node; 'leasemq cluster list' shows the names", name)
 		}
 	}

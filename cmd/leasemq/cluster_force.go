@@ -16,6 +16,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/cluster/replica"
+	"github.com/leasemq/leasemq/internal/server"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -162,7 +163,7 @@ func lostByForce(s replica.DirectoryStatus) string {
 // not show that no node leads. voters is empty if the directory does not name them.
 func checkAllListed(addrs string, voters []string) error {
 	listed := len(slices.Compact(slices.Sorted(strings.SplitSeq(addrs, ","))))
-	if needed := cmp.Or(len(voters), minMembers); listed < needed {
+	if needed := cmp.Or(len(voters), server.MinMembers); listed < needed {
 		return usageError{fmt.Errorf("--addr names %d of the cluster's %d nodes, and a leader may run on another one: "+
 			"list the client address of each node separately, including the lost ones", listed, needed)}
 	}

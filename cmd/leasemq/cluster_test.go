@@ -18,22 +18,6 @@ func writeSecret(t *testing.T, secret string) string {
 	return path
 }
 
-func TestNodesUseTLSBeyondTheLoopback(t *testing.T) {
-	t.Parallel()
-	for _, x := range []struct {
-		setting, third string
-		want           bool
-	}{
-		{"auto", "[::1]:3", false}, {"auto", "192.0.2.3", true}, {"auto", "node-c.example", true},
-		{"always", "127.0.0.1:3", true}, {"never", "192.0.2.3", false},
-	} {
-		f := clusterFlags{members: []string{"a=127.0.0.1:1", "b=localhost:2", "c=" + x.third}, tls: oneOf(x.setting)}
-		if got := f.usesTLS(); got != x.want {
-			t.Errorf("%+v: got %v", x, got)
-		}
-	}
-}
-
 // The settings are only checked, so nothing listens on these addresses or connects to them.
 func TestClusterSettingsAreChecked(t *testing.T) {
 	t.Parallel()

@@ -5,16 +5,14 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"log/slog"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/leasemq/leasemq/broker"
-	"github.com/leasemq/leasemq/internal/config/secretfile"
 	"github.com/leasemq/leasemq/internal/config/settings"
-	"github.com/leasemq/leasemq/internal/storage/quorum"
+	"github.com/leasemq/leasemq/internal/server"
 )
 
 func (a *app) configCommand() *cobra.Command {
@@ -53,7 +51,7 @@ A file with the setting addr is checked as that of a standby.`,
 		s := a.readSettings(ctx, pflag.NewFlagSet("none", pflag.ContinueOnError), file)
 		warnings := s.warnings(a.env)
 		if len(s.Mistakes) == 0 {
-			warnings = append(warnings, s.checkStart(ctx)...)
+			warnings = append(warnings, s.CheckStart(ctx, s.Refuse)...)
 		} else if isStandbyFile(file) {
 			s.Mistakes, warnings = a.checkStandbyFile(file), nil
 		}
@@ -89,7 +87,7 @@ func (a *app) configShowCommand() *cobra.Command {
 command accepts the same flags as 'leasemq broker'. It does not show secrets.`,
 		Args: noArguments,
 	}
-	new(brokerFlags).define(c.Flags())
+	defineBrokerFlags(c.Flags(), new(server.Config))
 	configFlag(c.Flags())
 	c.RunE = a.does(func(ctx context.Context, _ []string) error {
 		s := a.readSettings(ctx, c.Flags(), a.configFile(c.Flags()))
@@ -117,55 +115,6 @@ func (a *app) configExampleCommand() *cobra.Command {
 			return err
 		}),
 	}
-}
-
-// checkStart records the further mistakes that a starting broker would find: unusable certificate, token and secret
-// files, and a port without TLS that other machines can reach. It returns the warnings about those files.
-func (s *brokerSettings) checkStart(ctx context.Context) (warnings []string) {
-	for _, x := range []struct{ setting, file string }{
-		{"tls-cert", s.tls.cert}, {"tls-key", s.tls.key}, {"tls-client-ca", s.tls.clientCA}, {"metrics-token-file", s.metricsToken},
-		{"cluster-secret-file", s.cluster.secretFile}, {"cluster-extra-secret-file", s.cluster.extraSecretFile},
-	} {
-		if user, group, hidden := hiddenFrom(s.data, x.file); hidden {
-			s.Refuse(x.setting, fmt.Errorf(
-				"%s cannot be read by the user %s, who owns the data directory and runs the broker: chgrp %s %[1]s; "+
-					"chmod 0640 %[1]s",
-				x.file, user, group))
-			return nil // root can read the file, so the checks below would pass
-		}
-	}
-	certificates, err := s.openCertificates(slog.New(slog.DiscardHandler))
-	if certificates != nil {
-		err = certificates.CheckTime()
-	}
-	if err != nil {
-		s.Refuse("tls-cert", err)
-	}
-	if s.metricsToken != "" {
-		if token, _, err := secretfile.Read(s.metricsToken); err != nil {
-			s.Refuse("metrics-token-file", err)
-		} else if secretfile.IsShort(token) {
-			warnings = append(warnings, fmt.Sprintf(
-				"the metrics token in %s is short enough to be guessed: replace it with a random one of at least %d characters",
-				s.metricsToken, secretfile.MinLength))
-		}
-	}
-	if s.cluster.enabled() && quorum.RefuseStandby(s.data) != nil {
-		warnings = append(warnings, s.data+" belongs to a standby, which becomes a single broker. With the settings node and "+
-			"cluster, it serves no client until all nodes of a new cluster run: remove them")
-	}
-	if s.cluster.secretFile != "" {
-		if _, err := readSecret(s.cluster.secretFile); err != nil {
-			s.Refuse("cluster-secret-file", err)
-		}
-	}
-	if _, err := readExtraSecret(s.cluster.extraSecretFile); err != nil {
-		s.Refuse("cluster-extra-secret-file", err)
-	}
-	if err := s.checkReach(ctx); err != nil {
-		s.Refuse("listen", err)
-	}
-	return warnings
 }
 
 // allowedValues describes the values of those settings for which the unit says too little.
@@ -211,7 +160,7 @@ func sampleOf(f *pflag.Flag) string {
 func eachSetting(visit func(*pflag.Flag)) {
 	table := pflag.NewFlagSet("settings", pflag.ContinueOnError)
 	table.SortFlags = false
-	new(brokerFlags).define(table)
+	defineBrokerFlags(table, new(server.Config))
 	table.VisitAll(func(f *pflag.Flag) {
 		if !f.Hidden {
 			visit(f)
@@ -237,7 +186,7 @@ func exampleConfig() string {
 		} else if usual := settings.DefaultOf(f); usual != "" {
 			about += ". Default: " + usual
 		}
-		if isLive(f.Name) {
+		if server.IsLive(f.Name) {
 			about += ". SIGHUP"
 		}
 		writeComment(&b, about)

@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/bench"
-	"github.com/leasemq/leasemq/bench/drill"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/bench/drill"
 	"github.com/leasemq/leasemq/internal/system/logline"
 	"github.com/leasemq/leasemq/protocol"
 )

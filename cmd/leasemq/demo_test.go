@@ -14,8 +14,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/leasemq/leasemq/bench/drill"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/bench/drill"
 	"github.com/leasemq/leasemq/protocol"
 )
 

@@ -23,6 +23,7 @@ import (
 
 	"github.com/goccy/go-yaml"
 
+	"github.com/leasemq/leasemq/internal/server"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 )
 
@@ -76,8 +77,8 @@ func TestTimeToStop(t *testing.T) {
 			t.Errorf("%s has no %s", path, setting)
 			continue
 		}
-		if seconds, _ := strconv.Atoi(string(found[1])); time.Duration(seconds)*time.Second < 2*stopTime {
-			t.Errorf("%s ends a broker after %d s; an orderly stop may take %v", path, seconds, stopTime)
+		if seconds, _ := strconv.Atoi(string(found[1])); time.Duration(seconds)*time.Second < 2*server.StopTime {
+			t.Errorf("%s ends a broker after %d s; an orderly stop may take %v", path, seconds, server.StopTime)
 		}
 	}
 }
@@ -246,7 +247,7 @@ func TestKubernetesCluster(t *testing.T) {
 		env[v.Name] = strings.ReplaceAll(v.Value, "$(NAMESPACE)", "shop")
 		setenv(t, v.Name, env[v.Name])
 	}
-	addrs, err := (&clusterFlags{members: []string{env["LEASEMQ_CLUSTER"]}}).peerAddrs()
+	addrs, err := (&server.ClusterConfig{Members: []string{env["LEASEMQ_CLUSTER"]}}).PeerAddrs()
 	if err != nil || len(addrs) != set.Replicas {
 		t.Fatalf("%d replicas have the addresses %v: %v", set.Replicas, addrs, err)
 	}

@@ -24,6 +24,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/config/settings"
+	"github.com/leasemq/leasemq/internal/server"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -105,7 +106,7 @@ func TestReferenceSettings(t *testing.T) {
 	table := markdownHeader("Setting", "Default", "Values", "Reload", "Description")
 	eachSetting(func(f *pflag.Flag) {
 		live, values := "", allowedValuesOf(f)
-		if isLive(f.Name) {
+		if server.IsLive(f.Name) {
 			live = "yes"
 		}
 		if f.Name == "limit" {

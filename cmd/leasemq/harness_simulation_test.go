@@ -16,6 +16,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/broker/brokertest"
+	"github.com/leasemq/leasemq/internal/server"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
@@ -119,15 +120,15 @@ func newBroker(t *testing.T, args ...string) *simulatedBroker {
 	if !isSimulated(t) {
 		t.Fatal("newBroker must be called inside simulate")
 	}
-	var f brokerFlags
+	var f server.Config
 	flags := pflag.NewFlagSet("broker", pflag.ContinueOnError)
-	f.define(flags)
+	defineBrokerFlags(flags, &f)
 	args = slices.Concat(quickStartFlags, []string{"--data", testdir.New(t), "--fsync", "never"}, args)
 	if err := flags.Parse(args); err != nil {
 		t.Fatal(err)
 	}
-	b := &simulatedBroker{Addr: networks.get(t).newAddr(), Dir: f.data, t: t}
-	b.options = f.engineOptions(slog.New(slog.NewTextHandler(&b.log, nil)))
+	b := &simulatedBroker{Addr: networks.get(t).newAddr(), Dir: f.Data, t: t}
+	b.options = f.EngineOptions(slog.New(slog.NewTextHandler(&b.log, nil)))
 	b.options.Verify, b.options.Clock, b.options.RingBytes = true, brokertest.NewClock(), 16<<20
 	b.options.Seed = testsize.Seed()
 	t.Cleanup(func() {

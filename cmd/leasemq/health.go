@@ -41,10 +41,10 @@ answer.`,
 				a.note("leasemq: the container's program has no HTTP port to check")
 				return nil
 			} else if isKnown {
-				s.http, s.httpTLS = addr, isTLS
+				s.HTTP, s.HTTPTLS = addr, isTLS
 			}
 		}
-		if s.http == "" {
+		if s.HTTP == "" {
 			return usageError{errors.New("the broker has no HTTP port: it needs the setting 'http'")}
 		}
 		path := "/healthz"
@@ -53,10 +53,10 @@ answer.`,
 		}
 		ctx, cancel := context.WithTimeout(ctx, a.timeout)
 		defer cancel()
-		if s.httpTLS {
-			return a.askHealth(ctx, "https://"+s.http+path)
+		if s.HTTPTLS {
+			return a.askHealth(ctx, "https://"+s.HTTP+path)
 		}
-		return a.askHealth(ctx, "http://"+s.http+path)
+		return a.askHealth(ctx, "http://"+s.HTTP+path)
 	})
 	return c
 }

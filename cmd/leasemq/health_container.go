@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
+
+	"github.com/leasemq/leasemq/internal/server"
 )
 
 // The image has one health check, but runs several programs.
@@ -39,11 +41,11 @@ func (a *app) healthPortOf(command []string) (addr string, isTLS, isKnown bool) 
 	// Errors are ignored, because a program with a mistake in its flags or settings does not run.
 	switch program {
 	case "broker":
-		new(brokerFlags).define(flags)
+		defineBrokerFlags(flags, new(server.Config))
 		configFlag(flags)
 		_ = flags.Parse(args)
 		s := a.gatherSettings(flags, a.configFile(flags))
-		addr, isTLS = s.http, s.httpTLS
+		addr, isTLS = s.HTTP, s.HTTPTLS
 	case "standby":
 		new(standbyFlags).define(flags)
 		standbyConfigFlag(flags)

@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/admin/backup"
 	"github.com/leasemq/leasemq/internal/admin/inspect"
 	"github.com/leasemq/leasemq/internal/storage/quorum"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -420,7 +421,7 @@ next start cuts it off. Neither does damage in an old part of the log that a sta
 }
 
 func (a *app) repair(ctx context.Context, data string, at uint64, yes bool) error {
-	if err := refuseBackup(data); err != nil {
+	if err := backup.RefuseWrite(data); err != nil {
 		return usageError{fmt.Errorf("--data %s: %w", data, err)}
 	}
 	if quorum.RefuseStandby(data) != nil {

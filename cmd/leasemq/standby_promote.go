@@ -6,18 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/cluster/standby"
 )
@@ -213,24 +210,6 @@ func (a *app) checkStillMoved(ctx context.Context, s *standby.Stopped, via stand
 		}
 	}
 	return false, context.Cause(ctx)
-}
-
-// retireOldSite tells the former source of a promoted directory that it has been replaced, until stop is called.
-func (a *app) retireOldSite(ctx context.Context, dir string, own *ownClient, logger *slog.Logger) (stop func()) {
-	r := standby.Retirer{Dir: dir, Logger: logger, Dial: a.dialTCP, Site: func() (number uint32, serves bool) {
-		own.ask(func(e *broker.Engine) bool {
-			number, serves = e.Site()
-			return serves
-		})
-		return number, serves
-	}}
-	ctx, cancel := context.WithCancel(ctx)
-	var telling sync.WaitGroup
-	telling.Go(func() { r.Run(ctx) })
-	return func() {
-		cancel()
-		telling.Wait()
-	}
 }
 
 // shownFaults is how many faults of a copy the text lists.

@@ -205,6 +205,15 @@ func IsIn(dir string) bool {
 	})
 }
 
+// RefuseWrite returns an error if dir holds a backup. Commands call it before they write to a data directory.
+func RefuseWrite(dir string) error {
+	if !IsIn(dir) {
+		return nil
+	}
+	return fmt.Errorf(
+		"this is a backup, and writing to it would ruin it. Restore it first: leasemq restore %s --data DIR", dir)
+}
+
 // ErrNotEmpty means that the destination of a backup or a restore contains unrelated files.
 var ErrNotEmpty = errors.New("the directory is not empty")
 

@@ -4,8 +4,8 @@ import { el, setClock } from "./show.js";
 import { renew } from "./place.js";
 import { watchLeader } from "./leader.js";
 import { askLogin, checkUser } from "./login.js";
+import { say, unsay } from "./notice.js";
 
-const notice = document.getElementById("notice");
 const dialog = document.getElementById("dialog");
 
 const patienceMs = 60_000; // longer than the console works on a request
@@ -26,7 +26,7 @@ export function act(path, query, waiting = "waiting for the broker ...") {
     acting.set(key, request(`api/${path}`, options, "The broker did not answer, so the outcome is unknown.").finally(() => {
       clearTimeout(slow);
       acting.delete(key);
-      if (notice.textContent === waiting) say("");
+      unsay(waiting);
     }));
   }
   return acting.get(key);
@@ -72,11 +72,6 @@ async function answer(response) {
   if (response.status === 401) askLogin();
   if (!response.ok) throw Object.assign(new Error(result.error), { status: response.status });
   return result;
-}
-
-export function say(text, bad = false) {
-  notice.replaceChildren(...[text].flat());
-  notice.className = bad ? "bad" : "";
 }
 
 // run does something, says what came of it, and shows the page anew.

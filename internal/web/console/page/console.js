@@ -17,7 +17,7 @@ import { search } from "./search.js";
 import { suspended } from "./steps.js";
 import { tasks } from "./tasks.js";
 import { topics } from "./topics.js";
-import { say } from "./ask.js";
+import { say } from "./notice.js";
 import { address, pin, place } from "./place.js";
 import { loadRights } from "./rights.js";
 import { el } from "./show.js";

@@ -1,4 +1,4 @@
-import { say } from "./ask.js";
+import { say } from "./notice.js";
 
 // copied does without navigator.clipboard, which browsers do not have over plain HTTP.
 export function copied(node) {

@@ -1,6 +1,7 @@
 // The pages of dead letters and of retrying jobs, and the actions on many jobs at once.
 
-import { act, ask, asked, confirmed, run, say } from "./ask.js";
+import { act, ask, asked, confirmed, run } from "./ask.js";
+import { say } from "./notice.js";
 import { chooser, noGroup } from "./choice.js";
 import { messageColumn } from "./payload.js";
 import { address, change, place } from "./place.js";

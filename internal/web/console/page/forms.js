@@ -1,6 +1,7 @@
 // Forms that send a message, and create a topic or a group.
 
-import { act, ask, say } from "./ask.js";
+import { act, ask } from "./ask.js";
+import { say } from "./notice.js";
 import { address, renew } from "./place.js";
 import { may } from "./rights.js";
 import { button, el, messageLink } from "./show.js";

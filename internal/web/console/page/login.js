@@ -1,6 +1,6 @@
 // Where the broker has users, whoever uses the page logs in. The browser keeps a cookie that the page can't read.
 
-import { say } from "./ask.js";
+import { say } from "./notice.js";
 import { renew } from "./place.js";
 import { el } from "./show.js";
 

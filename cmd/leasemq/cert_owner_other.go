@@ -1,0 +1,5 @@
+//go:build !unix
+
+package main
+
+func shareWithGroup(string, string) error { return nil }
