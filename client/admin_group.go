@@ -89,13 +89,13 @@ type BackOff uint8
 
 // The kinds of back-off.
 const (
-	BackOffExponential = BackOff(protocol.BackOffExponential) // doubles from BackOffMin to BackOffMax, with jitter
-	BackOffNone        = BackOff(protocol.BackOffNone)        // no wait
-	BackOffFixed       = BackOff(protocol.BackOffFixed)       // always BackOffMin
-	BackOffLevels      = BackOff(protocol.BackOffLevels)      // 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h
+	BackOffExponential BackOff = BackOff(protocol.BackOffExponential) // doubles from BackOffMin to BackOffMax, with jitter
+	BackOffNone        BackOff = BackOff(protocol.BackOffNone)        // no wait
+	BackOffFixed       BackOff = BackOff(protocol.BackOffFixed)       // always BackOffMin
+	BackOffLevels      BackOff = BackOff(protocol.BackOffLevels)      // 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h
 
 	// BackOffExponentialAgain selects BackOffExponential in an update, where zero means no change.
-	BackOffExponentialAgain = BackOff(protocol.BackOffExponentialAgain)
+	BackOffExponentialAgain BackOff = BackOff(protocol.BackOffExponentialAgain)
 )
 
 // String returns the value of the flag --back-off.
@@ -106,11 +106,11 @@ type OnDead uint8
 
 const (
 	// OnDeadFree lets the later messages of the key run.
-	OnDeadFree = OnDead(protocol.OnDeadFree)
+	OnDeadFree OnDead = OnDead(protocol.OnDeadFree)
 	// OnDeadHold blocks the later messages of the key until the dead letter is retried or dropped.
-	OnDeadHold = OnDead(protocol.OnDeadHold)
+	OnDeadHold OnDead = OnDead(protocol.OnDeadHold)
 	// OnDeadFreeAgain selects OnDeadFree in an update, where zero means no change.
-	OnDeadFreeAgain = OnDead(protocol.OnDeadFreeAgain)
+	OnDeadFreeAgain OnDead = OnDead(protocol.OnDeadFreeAgain)
 )
 
 // OnStalled selects what happens to the leases of a stalled consumer.
@@ -118,11 +118,11 @@ type OnStalled uint8
 
 const (
 	// OnStalledMark only marks the consumer as stalled.
-	OnStalledMark = OnStalled(protocol.OnStalledMark)
+	OnStalledMark OnStalled = OnStalled(protocol.OnStalledMark)
 	// OnStalledRelease also releases the leases of the stalled handlers, or all leases if no handler makes progress.
-	OnStalledRelease = OnStalled(protocol.OnStalledRelease)
+	OnStalledRelease OnStalled = OnStalled(protocol.OnStalledRelease)
 	// OnStalledMarkAgain selects OnStalledMark in an update, where zero means no change.
-	OnStalledMarkAgain = OnStalled(protocol.OnStalledMarkAgain)
+	OnStalledMarkAgain OnStalled = OnStalled(protocol.OnStalledMarkAgain)
 )
 
 // CreateGroupWith creates a group. If the name is taken, the error matches ErrExists.

@@ -56,14 +56,14 @@ type StepKind uint8
 
 // The kinds of steps.
 const (
-	StepRun    = StepKind(protocol.StepRun)    // the value or the failure of a function
-	StepSleep  = StepKind(protocol.StepSleep)  // a pause
-	StepWait   = StepKind(protocol.StepWait)   // a wait for a signal
-	StepSend   = StepKind(protocol.StepSend)   // a child that is not awaited
-	StepGather = StepKind(protocol.StepGather) // a wait for children
-	StepChild  = StepKind(protocol.StepChild)  // one child of the StepGather of the same name
-	StepSignal = StepKind(protocol.StepSignal) // a value from outside the job
-	StepRewind = StepKind(protocol.StepRewind) // an operator has retried the job from the step with this name
+	StepRun    StepKind = StepKind(protocol.StepRun)    // the value or the failure of a function
+	StepSleep  StepKind = StepKind(protocol.StepSleep)  // a pause
+	StepWait   StepKind = StepKind(protocol.StepWait)   // a wait for a signal
+	StepSend   StepKind = StepKind(protocol.StepSend)   // a child that is not awaited
+	StepGather StepKind = StepKind(protocol.StepGather) // a wait for children
+	StepChild  StepKind = StepKind(protocol.StepChild)  // one child of the StepGather of the same name
+	StepSignal StepKind = StepKind(protocol.StepSignal) // a value from outside the job
+	StepRewind StepKind = StepKind(protocol.StepRewind) // an operator has retried the job from the step with this name
 )
 
 // String returns the name of the kind, as the leasemq command shows it.
@@ -74,14 +74,14 @@ type StepState uint8
 
 // The states of steps.
 const (
-	StepOpen      = StepState(protocol.StepOpen) // it waits for its time, its signal or its children
-	StepDone      = StepState(protocol.StepDone)
-	StepFailed    = StepState(protocol.StepFailed)    // the function or a child has failed; a retry can reopen the step
-	StepClosed    = StepState(protocol.StepClosed)    // like StepFailed, but the job has made the failure final
-	StepTimedOut  = StepState(protocol.StepTimedOut)  // its time-out was saved first
-	StepLost      = StepState(protocol.StepLost)      // its record is damaged, or the result of the child was discarded
-	StepExpired   = StepState(protocol.StepExpired)   // the job has finished, and retention has deleted the step's record
-	StepCancelled = StepState(protocol.StepCancelled) // the step was still open when the job finished
+	StepOpen      StepState = StepState(protocol.StepOpen) // it waits for its time, its signal or its children
+	StepDone      StepState = StepState(protocol.StepDone)
+	StepFailed    StepState = StepState(protocol.StepFailed)    // the function or a child has failed; a retry can reopen the step
+	StepClosed    StepState = StepState(protocol.StepClosed)    // like StepFailed, but the job has made the failure final
+	StepTimedOut  StepState = StepState(protocol.StepTimedOut)  // its time-out was saved first
+	StepLost      StepState = StepState(protocol.StepLost)      // its record is damaged, or the result of the child was discarded
+	StepExpired   StepState = StepState(protocol.StepExpired)   // the job has finished, and retention has deleted the step's record
+	StepCancelled StepState = StepState(protocol.StepCancelled) // the step was still open when the job finished
 )
 
 // String returns the name of the state, as the leasemq command shows it.

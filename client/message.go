@@ -181,9 +181,9 @@ type Priority uint8
 
 // The priorities of a message. The zero value is PriorityNormal.
 const (
-	PriorityHigh   = Priority(protocol.PriorityHigh)
-	PriorityNormal = Priority(protocol.PriorityNormal)
-	PriorityLow    = Priority(protocol.PriorityLow)
+	PriorityHigh   Priority = Priority(protocol.PriorityHigh)
+	PriorityNormal Priority = Priority(protocol.PriorityNormal)
+	PriorityLow    Priority = Priority(protocol.PriorityLow)
 )
 
 // String returns the text form.

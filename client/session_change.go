@@ -16,16 +16,16 @@ type Cause uint8
 func (c Cause) String() string { return protocol.Cause(c).String() }
 
 const (
-	CauseRenew     = Cause(protocol.CauseRenew)     // extend or shorten the lease
-	CauseFailed    = Cause(protocol.CauseFailed)    // release the message and count a failure
-	CausePostponed = Cause(protocol.CausePostponed) // release the message without counting a failure
+	CauseRenew     Cause = Cause(protocol.CauseRenew)     // extend or shorten the lease
+	CauseFailed    Cause = Cause(protocol.CauseFailed)    // release the message and count a failure
+	CausePostponed Cause = Cause(protocol.CausePostponed) // release the message without counting a failure
 	// CauseUnseen releases a prefetched message that no handler has started. The message keeps its position in its
 	// queue and its attempt number.
-	CauseUnseen = Cause(protocol.CauseUnseen)
+	CauseUnseen Cause = Cause(protocol.CauseUnseen)
 	// CauseReject makes the message a dead letter at once.
-	CauseReject = Cause(protocol.CauseReject)
+	CauseReject Cause = Cause(protocol.CauseReject)
 	// CauseSuspended releases a job until the step that it awaits can continue. The attempt is not counted.
-	CauseSuspended = Cause(protocol.CauseSuspended)
+	CauseSuspended Cause = Cause(protocol.CauseSuspended)
 )
 
 // Change is one entry of Session.ChangeInvisible.

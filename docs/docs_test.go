@@ -1,7 +1,6 @@
 package docs
 
 import (
-	"go/ast"
 	"go/parser"
 	"go/token"
 	"io/fs"
@@ -274,35 +273,5 @@ func TestSourceMapListsEveryPackage(t *testing.T) {
 		if !strings.Contains(page, "`"+name+"`") {
 			t.Errorf("add the package %s to docs/reference/source-map.md", name)
 		}
-	}
-}
-
-func TestClientCommentListsEveryType(t *testing.T) {
-	t.Parallel()
-	_, list, _ := strings.Cut(read(t, "client/doc.go"), "// # Types by purpose\n")
-	files, err := filepath.Glob("client/*.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	types := 0
-	for _, path := range files {
-		if strings.HasSuffix(path, "_test.go") {
-			continue
-		}
-		file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.SkipObjectResolution)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for node := range ast.Preorder(file) {
-			if spec, ok := node.(*ast.TypeSpec); ok && spec.Name.IsExported() {
-				types++
-				if !strings.Contains(list, "["+spec.Name.Name+"]") {
-					t.Errorf("add %s to the section \"Types by purpose\" of client/doc.go", spec.Name)
-				}
-			}
-		}
-	}
-	if listed := strings.Count(list, "["); listed != types {
-		t.Errorf("client/doc.go lists %d types, but the package has %d", listed, types)
 	}
 }

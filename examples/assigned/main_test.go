@@ -1,10 +1,10 @@
 package main
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/codec"
 )
 
 func TestCountsNewMessagesAtReusedOffsets(t *testing.T) {
@@ -21,7 +21,10 @@ func TestCountsNewMessagesAtReusedOffsets(t *testing.T) {
 		{2, 900, 0, 6}, // the topic was deleted and created again
 	} {
 		d := new(client.Delivery)
-		d.ID, d.Offset = client.MessageID(codec.NewMessageID(step.epoch, step.position)), step.offset
+		d.Offset = step.offset
+		if err := d.ID.UnmarshalText(fmt.Appendf(nil, "%08x-%016x", step.epoch, step.position)); err != nil {
+			t.Fatal(err)
+		}
 		if err := count(t.Context(), d); err != nil {
 			t.Fatal(err)
 		}
