@@ -11,7 +11,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/admin/madefile"
 	"github.com/leasemq/leasemq/internal/config/settings"
 	"github.com/leasemq/leasemq/internal/server"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
@@ -286,13 +285,10 @@ func TestListenForOthers(t *testing.T) {
 	}
 }
 
-// A directory of version 0.1 lacks the file "made".
-func TestListenForOthersIsRefusedWithAnOldDirectoryToo(t *testing.T) {
+func TestListenForOthersIsRefusedWithAnExistingDirectoryToo(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	made := filepath.Join(dir, madefile.Name)
 	noError(t, startBroker(t, dir, "").Stop(patience))
-	noError(t, os.Remove(made))
 
 	// The settings are only checked, so nothing listens on this address.
 	config := "data: " + dir + "\nlisten: 0.0.0.0:7650\n"
@@ -302,9 +298,4 @@ func TestListenForOthersIsRefusedWithAnOldDirectoryToo(t *testing.T) {
 	}
 	wantAll(t, r.stdout+r.stderr, "--tls-listen", "leasemq user add", "--listen-anywhere")
 	succeeds(t, "", "config", "check", writeConfig(t, config+"listen-anywhere: true\n"))
-
-	noError(t, startBroker(t, dir, "").Stop(patience))
-	if _, err := os.Stat(made); err != nil {
-		t.Errorf("version 0.10 would open the directory to other machines: %v", err)
-	}
 }

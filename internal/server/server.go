@@ -20,10 +20,10 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/internal/admin/backup"
-	"github.com/leasemq/leasemq/internal/admin/madefile"
 	"github.com/leasemq/leasemq/internal/cluster"
 	"github.com/leasemq/leasemq/internal/cluster/standby"
 	"github.com/leasemq/leasemq/internal/storage/quorum"
+	"github.com/leasemq/leasemq/internal/system/durable"
 	"github.com/leasemq/leasemq/internal/system/fileowner"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/internal/web/console"
@@ -120,7 +120,7 @@ func Run(ctx context.Context, f *Config, p Process) error {
 	keepProcessorIdle()
 	ballast := make([]byte, ballastBytes)
 	defer runtime.KeepAlive(ballast)
-	if err := madefile.Write(f.Data); err != nil {
+	if err := durable.MkdirAll(f.Data); err != nil {
 		return fmt.Errorf("--data %s: %w", f.Data, err)
 	}
 	if warning := openDataWarning(f.Data); warning != "" {
