@@ -89,7 +89,7 @@ func (h *sharedHistory) say(format string, args ...any) {
 func (h *sharedHistory) now() time.Duration { return h.clock.mono }
 
 func (h *sharedHistory) run(t *testing.T) {
-	h.rig = newRig(t, func(o *Options) { o.Seed = h.seed })
+	h.rig = newRig(t, func(o *Options) { o.Internal.Seed = h.seed })
 	h.queues = 1 + h.rnd.IntN(9)
 	c := h.assigned(h.queues, protocol.GroupRules{
 		HeartbeatMs: 1000, SessionTimeoutMs: uint32(sharedTimeout.Milliseconds()), MoveMs: uint32(sharedMove.Milliseconds()),
@@ -335,7 +335,7 @@ type queueOwner struct {
 }
 
 func (h *queueOwner) run(t *testing.T) {
-	h.rig = newRig(t, func(o *Options) { o.SegmentBytes, o.Retention.Age, o.Seed = 64<<10, time.Second, h.seed })
+	h.rig = newRig(t, func(o *Options) { o.SegmentBytes, o.Retention.Age, o.Internal.Seed = 64<<10, time.Second, h.seed })
 	h.c = h.assigned(2, protocol.GroupRules{SessionTimeoutMs: 300_000})
 	h.register()
 	for range 200 {

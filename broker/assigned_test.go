@@ -426,7 +426,7 @@ func TestPullOfAnEarlierOffsetWaits(t *testing.T) {
 func TestACrashWithinAReset(t *testing.T) {
 	var ends []uint64 // of all records
 	r := newRig(t, func(o *Options) {
-		o.Observe = func(end uint64, _ func() state.Hash) { ends = append(ends, end) }
+		o.Internal.Observe = func(end uint64, _ func() state.Hash) { ends = append(ends, end) }
 	})
 	c := r.assigned(1, protocol.GroupRules{})
 	c.sendTo(0, "a", "b", "c")

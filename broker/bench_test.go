@@ -117,7 +117,7 @@ func BenchmarkSessionsEnd(b *testing.B) {
 		b.Run(fmt.Sprint(sessions), func(b *testing.B) {
 			for range b.N {
 				b.StopTimer()
-				r := newRig(b, func(o *Options) { o.Verify, o.RingBytes, o.SegmentBytes = false, 64<<20, 256<<20 })
+				r := newRig(b, func(o *Options) { o.Internal.Verify, o.RingBytes, o.SegmentBytes = false, 64<<20, 256<<20 })
 				c := r.dial()
 				for i := range sessions {
 					if i%1000 == 999 {
@@ -154,7 +154,7 @@ func BenchmarkOneOfMany(b *testing.B) {
 // machine does not count.
 func costs(t testing.TB, groups int) map[string]time.Duration {
 	r := newRig(t, func(o *Options) {
-		o.Verify, o.SegmentBytes, o.RingBytes = false, 64<<20, 16<<20
+		o.Internal.Verify, o.SegmentBytes, o.RingBytes = false, 64<<20, 16<<20
 	})
 	c := r.dial()
 	for i := range groups {
@@ -200,7 +200,7 @@ func costs(t testing.TB, groups int) map[string]time.Duration {
 // without it.
 func BenchmarkSnapshotOfAMillionLeases(b *testing.B) {
 	const sessions, each = 256, 4096
-	r := newRig(b, func(o *Options) { o.Verify, o.SegmentBytes, o.RingBytes = false, 256<<20, 64<<20 })
+	r := newRig(b, func(o *Options) { o.Internal.Verify, o.SegmentBytes, o.RingBytes = false, 256<<20, 64<<20 })
 	c := r.dial()
 	c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "jobs", Queues: 128}, nil)
 	for range sessions * each / 4096 {

@@ -16,8 +16,8 @@ func TestOnlyAClusterNodeSaysThatItIsOne(t *testing.T) {
 	for _, cluster := range []bool{false, true} {
 		var want []protocol.Member
 		r := newRig(t, func(o *Options) {
-			if o.Cluster = cluster; cluster {
-				want, o.Members = members, func() protocol.ListMembersAnswer {
+			if o.Internal.Cluster = cluster; cluster {
+				want, o.Internal.Members = members, func() protocol.ListMembersAnswer {
 					return protocol.ListMembersAnswer{Members: []protocol.Member{members[1], members[0]}}
 				}
 			}
@@ -34,7 +34,7 @@ func TestOnlyAClusterNodeSaysThatItIsOne(t *testing.T) {
 }
 
 func TestAClusterNodeRaisesTheCloseGrace(t *testing.T) {
-	r := newRig(t, func(o *Options) { o.Cluster = true })
+	r := newRig(t, func(o *Options) { o.Internal.Cluster = true })
 	c := r.greeted()
 	short, none := c.register("g", "short").Session, c.register("g", "none").Session
 	c.beat(short, testGrace)
@@ -51,7 +51,7 @@ func TestAClusterNodeRaisesTheCloseGrace(t *testing.T) {
 }
 
 func TestAClusterNodePushesNoDrain(t *testing.T) {
-	r := newRig(t, func(o *Options) { o.Cluster = true })
+	r := newRig(t, func(o *Options) { o.Internal.Cluster = true })
 	c := r.greeted()
 	c.ok(protocol.OpPrepareStop, 0, &protocol.PrepareStopRequest{ForMs: 60_000}, nil)
 	r.loop.Drain()
@@ -64,7 +64,7 @@ func TestAClusterNodePushesNoDrain(t *testing.T) {
 func TestAChangeOfTheClusterHoldsUpNoOtherRequest(t *testing.T) {
 	begun := make(chan protocol.ChangeClusterRequest)
 	r := newRig(t, func(o *Options) {
-		o.ChangeCluster = func(ctx context.Context, change protocol.ChangeClusterRequest) error {
+		o.Internal.ChangeCluster = func(ctx context.Context, change protocol.ChangeClusterRequest) error {
 			begun <- change
 			<-ctx.Done() // closing the engine must end it
 			return ctx.Err()
@@ -94,7 +94,7 @@ func TestAStandbyAnswersQueriesAndAppendsNothing(t *testing.T) {
 	c.send("jobs", after(time.Minute, "delayed"))
 	session := c.register("g", "w").Session
 	held := c.pop(popRequest(session, "jobs", 1))
-	r.o.Standby = true
+	r.o.Internal.Standby = true
 	r.restart()
 	end, hash := r.e.Log().Appended(), r.e.Hash()
 
@@ -143,7 +143,7 @@ func TestAStandbyAnswersQueriesAndAppendsNothing(t *testing.T) {
 func TestAStandbyLeavesTheLogAsItWas(t *testing.T) {
 	r := newRig(t, nil)
 	r.dial().sendBodies("jobs", "x")
-	r.o.Standby, r.o.Manual = true, false
+	r.o.Internal.Standby, r.o.Internal.Manual = true, false
 	r.restart()
 	end := r.e.Log().Appended()
 	if err := r.e.Close(); err != nil {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/enginehook"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/netserver"
@@ -27,7 +28,8 @@ type served struct {
 
 func serve(t testing.TB, loops int, change func(*broker.Options)) *served {
 	s := &served{t: t, o: broker.Options{
-		Dir: t.TempDir(), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncAlways, SegmentBytes: 16 << 20, Verify: true,
+		Dir: t.TempDir(), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncAlways, SegmentBytes: 16 << 20,
+		Internal: enginehook.Options{Verify: true},
 	}}
 	if change != nil {
 		change(&s.o)

@@ -97,13 +97,13 @@ func newHistory(t *testing.T, io mmaplog.IOMode, seed uint64) *randomHistory {
 		topics: []string{"t0", "t1", "t2"}, groups: []string{"g0", "g1"},
 	}
 	h.rig = newRig(t, func(o *Options) {
-		o.IO, o.SegmentBytes, o.Seed = io, 128<<10, seed
+		o.IO, o.SegmentBytes, o.Internal.Seed = io, 128<<10, seed
 		o.Limits.MaxBodyBytes = 16 << 10
 		o.Retention.Age = 20 * time.Second
 		if h.rnd.IntN(2) == 0 { // what groups have not settled goes, too
 			o.Retention.HardBytes = 1 << 20
 		}
-		o.Observe = func(end uint64, hash func() state.Hash) {
+		o.Internal.Observe = func(end uint64, hash func() state.Hash) {
 			h.observed[end] = hash()
 			h.ends = append(h.ends, end)
 		}

@@ -234,7 +234,7 @@ func (t *trial) crash() {
 		}
 		t.harmIndex()
 	}
-	t.o.FS = t.disk
+	t.o.Internal.FS = t.disk
 }
 
 // harmIndex takes some of the index files away, or their ends.
@@ -356,7 +356,7 @@ func TestFirstAckWinsIfACrashHasLostTheSecondGrant(t *testing.T) {
 	x.doubtGrants(x.e.Epoch(), synced)
 	x.disk.Freeze()
 	x.end()
-	x.o.FS = beforeSecondGrant.Kill()
+	x.o.Internal.FS = beforeSecondGrant.Kill()
 	if err := x.begin(); err != nil {
 		t.Fatal(err)
 	}
@@ -409,7 +409,7 @@ func TestAStartThatDied(t *testing.T) {
 			died := 0
 			for n, err := 1, error(nil); n == 1 || err != nil; n++ {
 				x.disk = disk.Clone()
-				x.o.FS = x.disk
+				x.o.Internal.FS = x.disk
 				x.disk.FreezeAt(n)
 				if err = x.begin(); err == nil {
 					x.disk.Freeze()
@@ -417,7 +417,7 @@ func TestAStartThatDied(t *testing.T) {
 				} else {
 					died++
 				}
-				x.o.FS = x.disk.Kill()
+				x.o.Internal.FS = x.disk.Kill()
 				// then the next one serves.
 				if again := x.begin(); again != nil {
 					t.Fatalf("the disk stopped at operation %d (%v), then: %v", n, err, again)
@@ -452,7 +452,7 @@ func TestSecondPowerCutKeepsAnIndexThatWasAheadOfTheLog(t *testing.T) {
 	cutPowerAndStart := func(disk *crashDisk) {
 		x.end()
 		x.queues.crash(t, losesEverything)
-		x.disk, x.o.FS = disk, disk
+		x.disk, x.o.Internal.FS = disk, disk
 		must(x.begin())
 	}
 	must(x.begin())

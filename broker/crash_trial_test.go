@@ -12,6 +12,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/internal/storage/retention"
+	"github.com/leasemq/leasemq/internal/system/enginehook"
 	"github.com/leasemq/leasemq/internal/testing/crashfs"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -59,9 +60,9 @@ func newTrial(t testing.TB, seed uint64, io mmaplog.IOMode, fsync mmaplog.Policy
 	x.rig = &rig{t: t, clock: &testClock{wall: time.Unix(1_790_000_000, 0)}}
 	x.o = Options{
 		Dir: testdir.New(t), IO: io, Fsync: fsync, FsyncInterval: time.Millisecond, SegmentBytes: 64 << 10, RingBytes: 256 << 10,
-		SnapshotBytes: 96 << 10, Clock: x.clock, Manual: true, Verify: true, Seed: seed, FS: x.disk,
-		IndexFile: x.queues.open,
+		SnapshotBytes: 96 << 10, Clock: x.clock,
 		Retention: Retention{Age: 20 * time.Second},
+		Internal:  enginehook.Options{Manual: true, Verify: true, Seed: seed, FS: x.disk, IndexFile: x.queues.open},
 	}
 	if x.rnd.IntN(4) == 0 {
 		x.o.Retention.Bytes = 192 << 10
@@ -70,7 +71,7 @@ func newTrial(t testing.TB, seed uint64, io mmaplog.IOMode, fsync mmaplog.Policy
 		x.o.Retention.HardBytes = 384 << 10
 	}
 	x.slow = x.rnd.IntN(2) == 0
-	x.o.Observe = func(end uint64, hash func() state.Hash) {
+	x.o.Internal.Observe = func(end uint64, hash func() state.Hash) {
 		x.observed[end] = hash()
 		x.ends = append(x.ends, end)
 	}

@@ -128,7 +128,7 @@ func TestLeaseThatIsRevokedBeforeItsKeyIsReadHoldsThatKey(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var indexHold sync.RWMutex
 			m := newMendRig(t, func(o *Options) {
-				o.IndexRead = func(f *os.File, b []byte, off int64) (int, error) {
+				o.Internal.IndexRead = func(f *os.File, b []byte, off int64) (int, error) {
 					indexHold.RLock()
 					defer indexHold.RUnlock()
 					return f.ReadAt(b, off)

@@ -329,7 +329,7 @@ func TestDamagedMessageIsPassed(t *testing.T) {
 func TestOneUnreadableMessageCostsNoOther(t *testing.T) {
 	// Given ten messages in the file, one of which the disk does not give back, and two leases at a time,
 	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
-	r := newRig(t, func(o *Options) { o.FS = disk })
+	r := newRig(t, func(o *Options) { o.Internal.FS = disk })
 	c := r.dial()
 	s := c.register("g", "a")
 	c.ok(protocol.OpUpdateGroup, 0, &protocol.GroupRequest{Name: "g", Rules: protocol.GroupRules{MaxInFlight: 2}}, nil)
@@ -358,7 +358,7 @@ func TestOneUnreadableMessageCostsNoOther(t *testing.T) {
 func TestAnUnreadableMessageOfAnotherTopic(t *testing.T) {
 	t.Parallel()
 	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
-	r := newRig(t, func(o *Options) { o.FS = disk })
+	r := newRig(t, func(o *Options) { o.Internal.FS = disk })
 	c := r.assigned(1, protocol.GroupRules{})
 	c.sendTo(0, "a")
 	between := c.sendBodies("other", "x")
@@ -376,7 +376,7 @@ func TestAnUnreadableMessageOfAnotherTopic(t *testing.T) {
 func TestAPopOfNothingButDamageWaitsOn(t *testing.T) {
 	// Given a queue whose only message cannot be read,
 	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
-	r := newRig(t, func(o *Options) { o.FS = disk })
+	r := newRig(t, func(o *Options) { o.Internal.FS = disk })
 	c := r.dial()
 	s := c.register("g", "a")
 	c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "jobs", Queues: 1}, nil)

@@ -191,7 +191,7 @@ func TestDeadLettersAreNotReadWhileTheDiskHasNoRoomForCopies(t *testing.T) {
 	var log logtest.Buffer
 	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
 	r := newRig(t, func(o *Options) {
-		o.FS, o.SegmentBytes, o.RingBytes, o.Logger = disk, 64<<10, 256<<10, slog.New(slog.NewTextHandler(&log, nil))
+		o.Internal.FS, o.SegmentBytes, o.RingBytes, o.Logger = disk, 64<<10, 256<<10, slog.New(slog.NewTextHandler(&log, nil))
 	})
 	c := r.dial()
 	session := c.limited("g", protocol.GroupRules{MaxFailures: 1})
@@ -271,7 +271,7 @@ func TestDeadLettersAreDroppedOnAFullDisk(t *testing.T) {
 	// Given many dead letters, and then no room for another segment,
 	const letters = 10000
 	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
-	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes = disk, 1<<20 })
+	r := newRig(t, func(o *Options) { o.Internal.FS, o.SegmentBytes = disk, 1<<20 })
 	c := r.dial()
 	session := c.limited("g", protocol.GroupRules{MaxFailures: 1})
 	c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "jobs", Queues: 1}, nil)

@@ -256,8 +256,8 @@ type delayLoopRig struct {
 func newDelayLoopRig(t *testing.T) *delayLoopRig {
 	d := &delayLoopRig{now: &sharedClock{}, gate: &gate{}}
 	d.rig = newRig(t, func(o *Options) {
-		o.Clock, o.BeforeFire = d.now, d.gate.pass
-		o.Verify = false // it is checked at the end: every section of thousands of messages would take too long
+		o.Clock, o.Internal.BeforeFire = d.now, d.gate.pass
+		o.Internal.Verify = false // it is checked at the end: every section of thousands of messages would take too long
 	})
 	return d
 }

@@ -312,7 +312,7 @@ func TestAnUnreadableIndexIsMendedFromTheLog(t *testing.T) {
 	disk, now := &blindFS{FS: unsyncedFS{mmaplog.OS}}, &sharedClock{}
 	var lines logtest.Buffer
 	r := newRig(t, func(o *Options) {
-		o.FS, o.Clock, o.Verify = disk, now, false
+		o.Internal.FS, o.Clock, o.Internal.Verify = disk, now, false
 		o.Logger = slog.New(slog.NewTextHandler(&lines, &slog.HandlerOptions{Level: slog.LevelError}))
 	})
 	c := r.dial()

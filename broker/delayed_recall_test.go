@@ -182,7 +182,7 @@ func TestWhatBecameOfAMessageIsToldWhateverFiredSince(t *testing.T) {
 // TestAFullStoreRefusesRecalls: what is kept free for acks is not for them. The message stays pending.
 func TestAFullStoreRefusesRecalls(t *testing.T) {
 	disk := newSmallDisk(noReserve{unsyncedFS{mmaplog.OS}}, 1<<30, 1<<30)
-	r := newRig(t, func(o *Options) { o.FS, o.Watermark = disk, 90 })
+	r := newRig(t, func(o *Options) { o.Internal.FS, o.Watermark = disk, 90 })
 	c := r.dial()
 	sent := c.send("jobs", after(time.Second, "a"))[0]
 	disk.free.Store(0)

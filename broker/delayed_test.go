@@ -209,7 +209,7 @@ func (f *fillableFS) Space(string) (free, total int64, err error) {
 // TestAFullStoreKeepsDelayedMessagesPending: no room, no delivery; when there is room again they come, late and once.
 func TestAFullStoreKeepsDelayedMessagesPending(t *testing.T) {
 	disk := &fillableFS{FS: noReserve{unsyncedFS{mmaplog.OS}}}
-	r := newRig(t, func(o *Options) { o.FS, o.Watermark = disk, 90 })
+	r := newRig(t, func(o *Options) { o.Internal.FS, o.Watermark = disk, 90 })
 	c := r.dial()
 	c.send("jobs", after(time.Second, "a"))
 	disk.full.Store(true)

@@ -43,7 +43,7 @@ func TestAJobTakesTwoFlushes(t *testing.T) {
 func TestHeartbeatPassesAStalledWrite(t *testing.T) {
 	for _, policy := range []mmaplog.Policy{mmaplog.SyncAlways, mmaplog.SyncInterval} {
 		disk := &stallFS{FS: unsyncedFS{mmaplog.OS}}
-		r := newRig(t, func(o *Options) { o.FS, o.Fsync = disk, policy })
+		r := newRig(t, func(o *Options) { o.Internal.FS, o.Fsync = disk, policy })
 		c := r.dial()
 		s := c.register("g", "a")
 		c.sendBodies("jobs", "x")
@@ -137,7 +137,7 @@ func TestALogThatIsGoneIsMissed(t *testing.T) {
 func TestFailedFlushVoidsEverything(t *testing.T) {
 	// Given a broker under `always`, with a pop that waits,
 	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
-	r := newRig(t, func(o *Options) { o.FS, o.Fsync = disk, mmaplog.SyncAlways })
+	r := newRig(t, func(o *Options) { o.Internal.FS, o.Fsync = disk, mmaplog.SyncAlways })
 	c := r.dial()
 	s := c.register("g", "a")
 	c.sendBodies("jobs", "x")
@@ -178,7 +178,7 @@ func TestFailedFlushVoidsEverything(t *testing.T) {
 func TestNoOKLeavesAboveItsGateWhenTheStoreFails(t *testing.T) {
 	// Given a send that has been appended and cannot be flushed yet,
 	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
-	r := newRig(t, func(o *Options) { o.FS, o.Fsync = disk, mmaplog.SyncAlways })
+	r := newRig(t, func(o *Options) { o.Internal.FS, o.Fsync = disk, mmaplog.SyncAlways })
 	c := r.dial()
 	c.sendBodies("jobs", "x")
 	disk.hold.Lock()

@@ -35,7 +35,7 @@ func TestSendsLeaveRoomForAcksWhileTheNextSegmentIsLate(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
 			late := &lateSegmentsFS{FS: disk}
-			r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes, o.Verify = late, segmentBytes, false })
+			r := newRig(t, func(o *Options) { o.Internal.FS, o.SegmentBytes, o.Internal.Verify = late, segmentBytes, false })
 			c, s := r.keyed(protocol.GroupRules{InvisibleMs: 3_600_000})
 			c.sendBodies("jobs", slices.Repeat([]string{"x"}, leases)...)
 			_, held := c.take(s, leases)
@@ -116,7 +116,7 @@ func TestShorteningDoesNotUseUpAFullDisk(t *testing.T) {
 
 func TestTrimsDoNotUseUpAFullDisk(t *testing.T) {
 	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
-	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes, o.Verify = disk, 64<<10, false })
+	r := newRig(t, func(o *Options) { o.Internal.FS, o.SegmentBytes, o.Internal.Verify = disk, 64<<10, false })
 	c, s := r.keyed(protocol.GroupRules{InvisibleMs: 3_600_000})
 	c.sendBodies("jobs", "x")
 	_, held := c.take(s, 1)
@@ -148,7 +148,7 @@ func TestTrimsDoNotUseUpAFullDisk(t *testing.T) {
 // Pulls are refused like pops, and then commits.
 func TestCommitsDoNotUseUpAFullDisk(t *testing.T) {
 	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
-	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes, o.Verify = disk, 256<<10, false })
+	r := newRig(t, func(o *Options) { o.Internal.FS, o.SegmentBytes, o.Internal.Verify = disk, 256<<10, false })
 	c := r.assigned(1, protocol.GroupRules{})
 	s, other := c.register("g", "a").Session, c.register("h", "a").Session
 	q := c.join(s).Own[0]

@@ -55,7 +55,7 @@ func newPressureRig(t *testing.T, diskBytes, retentionBytes int64) *pressureRig 
 	p := &pressureRig{disk: newCrashDisk(), open: map[string]int{}, sessions: map[string]uint64{}, popSize: 8}
 	p.disk.SetSpace(diskBytes)
 	p.rig = newRig(t, func(o *Options) {
-		o.FS, o.SegmentBytes, o.SnapshotBytes, o.Verify = unsyncedFS{p.disk}, pressureSegment, 8*pressureSegment, false
+		o.Internal.FS, o.SegmentBytes, o.SnapshotBytes, o.Internal.Verify = unsyncedFS{p.disk}, pressureSegment, 8*pressureSegment, false
 		o.Watermark, o.Retention.Bytes = 90, retentionBytes
 	})
 	p.connect()

@@ -291,7 +291,7 @@ func TestALeaseClockThatStandsStillIsLoggedAndCounted(t *testing.T) {
 	var logs logtest.Buffer
 	disk := &stallFS{FS: unsyncedFS{mmaplog.OS}}
 	r := newRig(t, func(o *Options) {
-		o.FS, o.Fsync, o.Logger = disk, mmaplog.SyncAlways, slog.New(slog.NewTextHandler(&logs, nil))
+		o.Internal.FS, o.Fsync, o.Logger = disk, mmaplog.SyncAlways, slog.New(slog.NewTextHandler(&logs, nil))
 	})
 	c := r.dial()
 	c.sendBodies("jobs", "a")
@@ -343,7 +343,7 @@ func (f *evictedFile) Evict(off, n int64) {
 func TestMemoryOfTheLogIsGivenBackOnceItWasRead(t *testing.T) {
 	t.Parallel()
 	disk := &evictions{FS: mmaplog.OS}
-	r := newRig(t, func(o *Options) { o.Dir, o.FS, o.SegmentBytes = t.TempDir(), disk, 4<<20 })
+	r := newRig(t, func(o *Options) { o.Dir, o.Internal.FS, o.SegmentBytes = t.TempDir(), disk, 4<<20 })
 	r.e.leader().Evict()
 	c := r.dial()
 	body := strings.Repeat("x", 400<<10)

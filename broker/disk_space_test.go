@@ -95,7 +95,7 @@ func TestANearlyFullDiskRefusesInOrder(t *testing.T) {
 func TestSendersLeaveRoomForWhatIsDelayed(t *testing.T) {
 	const segment = 64 << 10
 	disk := newSmallDisk(noReserve{unsyncedFS{mmaplog.OS}}, 100*segment, 1000*segment)
-	r := newRig(t, func(o *Options) { o.FS, o.Watermark, o.SegmentBytes = disk, 100, segment })
+	r := newRig(t, func(o *Options) { o.Internal.FS, o.Watermark, o.SegmentBytes = disk, 100, segment })
 	c := r.dial()
 	c.sendBodies("jobs", "now")
 	for range 10 {
@@ -201,7 +201,9 @@ func TestWhatIsHeldServesConsumersOnAFullDisk(t *testing.T) {
 func withFullLog(t *testing.T, segment int64, prepare func(*rig, *conn)) (*rig, *smallDisk) {
 	faults := &faultFS{FS: unsyncedFS{mmaplog.OS}}
 	disk := newSmallDisk(faults, 500*segment, 1000*segment)
-	r := newRig(t, func(o *Options) { o.FS, o.Watermark, o.SegmentBytes, o.Verify = disk, 90, segment, false })
+	r := newRig(t, func(o *Options) {
+		o.Internal.FS, o.Watermark, o.SegmentBytes, o.Internal.Verify = disk, 90, segment, false
+	})
 	c := r.dial()
 	prepare(r, c)
 	r.ahead()
@@ -339,7 +341,7 @@ func TestSettledLogGoesFromAFullDisk(t *testing.T) {
 		t.Run(x.name, func(t *testing.T) {
 			disk := newSmallDisk(unsyncedFS{mmaplog.OS}, 500*segment, 1000*segment)
 			r := newRig(t, func(o *Options) {
-				o.FS, o.Watermark, o.SegmentBytes, o.Retention.Bytes = disk, 90, segment, x.bytes
+				o.Internal.FS, o.Watermark, o.SegmentBytes, o.Retention.Bytes = disk, 90, segment, x.bytes
 			})
 			c := r.dial()
 			for r.e.Log().Appended() < 4*segment {
@@ -375,7 +377,7 @@ func TestSettledLogGoesFromAFullDisk(t *testing.T) {
 func TestFullDiskRefusesInOrder(t *testing.T) {
 	// Given a broker whose disk has no room for another segment,
 	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
-	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes = disk, 256<<10 })
+	r := newRig(t, func(o *Options) { o.Internal.FS, o.SegmentBytes = disk, 256<<10 })
 	c := r.dial()
 	s := c.register("g", "a")
 	c.sendBodies("jobs", "x", "y")
@@ -471,7 +473,7 @@ func sendersDoNotStopConsumers(t *testing.T, rest int64) {
 	// Given a disk with room for some segments and a rest, and a group that has yet to consume,
 	disk := &smallFS{FS: unsyncedFS{mmaplog.OS}}
 	disk.free.Store(8*smallSegment + rest)
-	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes, o.Watermark = disk, smallSegment, 99 })
+	r := newRig(t, func(o *Options) { o.Internal.FS, o.SegmentBytes, o.Watermark = disk, smallSegment, 99 })
 	c := r.dial()
 	s := c.register("g", "a")
 	// when messages are sent until they are refused, faster than the cleaner looks,
@@ -517,7 +519,7 @@ func fillWithSessions(t *testing.T, c *conn) (last answer) {
 // TestAnOrderlyStopDoesNotWaitForAFullDisk: records wait in the ring for a segment that cannot be had.
 func TestAnOrderlyStopDoesNotWaitForAFullDisk(t *testing.T) {
 	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
-	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes = disk, 64<<10 })
+	r := newRig(t, func(o *Options) { o.Internal.FS, o.SegmentBytes = disk, 64<<10 })
 	c := r.dial()
 	r.ahead()
 	disk.full.Store(true)

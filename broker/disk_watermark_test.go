@@ -31,7 +31,7 @@ func TestWatermarkRefusesWithAdviceThatHelps(t *testing.T) {
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			disk := newSmallDisk(noReserve{mmaplog.OS}, x.total, x.total)
-			r := newRig(t, func(o *Options) { o.FS, o.Watermark, o.SegmentBytes = disk, x.watermark, mib })
+			r := newRig(t, func(o *Options) { o.Internal.FS, o.Watermark, o.SegmentBytes = disk, x.watermark, mib })
 			c := r.dial()
 			c.sendBodies("jobs", "first")
 			c.keepNothing("jobs")

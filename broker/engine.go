@@ -58,7 +58,7 @@ type Engine struct {
 	stopped atomic.Bool // Close or Abort was called
 }
 
-// Open recovers the data directory and, unless Options.Standby or Options.Quorum is set, calls Lead.
+// Open recovers the data directory and, unless the engine is a standby or a node of a cluster, calls Lead.
 func Open(o Options) (*Engine, error) {
 	if len(o.Shard) > protocol.MaxFieldBytes {
 		return nil, fmt.Errorf("the shard's name has %d bytes, but the limit is %d", len(o.Shard), protocol.MaxFieldBytes)
@@ -72,7 +72,7 @@ func Open(o Options) (*Engine, error) {
 		e.Abort()
 		return nil, err
 	}
-	if o.Standby || o.Quorum != nil {
+	if o.Internal.Standby || o.Internal.Quorum != nil {
 		return e, nil
 	}
 	if err := e.Lead(); err != nil {
@@ -205,17 +205,17 @@ func (e *Engine) MeasureTasks(match func(group string) bool) []TaskMeasures {
 // OldestLeases returns the age of the oldest lease of each group that has one.
 func (e *Engine) OldestLeases() map[string]time.Duration { return e.front.Queries.OldestLeases() }
 
-// Tick runs one tick of the timers. It is for tests with Options.Manual.
+// Tick runs one tick of the timers. It is for tests with Options.Internal.Manual.
 func (e *Engine) Tick() { e.lead((*leader.Leader).Tick) }
 
-// Clean runs one pass of snapshots and retention. It is for tests with Options.Manual.
+// Clean runs one pass of snapshots and retention. It is for tests with Options.Internal.Manual.
 func (e *Engine) Clean() { e.lead((*leader.Leader).Clean) }
 
-// Sample adds one sample to the timeline of the groups. It is for tests with Options.Manual.
+// Sample adds one sample to the timeline of the groups. It is for tests with Options.Internal.Manual.
 func (e *Engine) Sample() { e.front.Queries.Sampler.Sample(background.ByHand()) }
 
 // FireDue makes all delayed messages visible that are due, and sends the due ticks of schedules. It is for tests with
-// Options.Manual.
+// Options.Internal.Manual.
 func (e *Engine) FireDue() {
 	e.lead(func(ld *leader.Leader) {
 		ld.Delays.FireDue()

@@ -91,7 +91,7 @@ func TestABrokerThatWaitsForItsPredecessor(t *testing.T) {
 	// when another broker waits for the directory, and the first one stops,
 	waits := make(chan struct{})
 	o, old := r.o, r.e
-	o.LockWait, o.FS = time.Minute, &lockFS{FS: unsyncedFS{mmaplog.OS}, refused: sync.OnceFunc(func() { close(waits) })}
+	o.LockWait, o.Internal.FS = time.Minute, &lockFS{FS: unsyncedFS{mmaplog.OS}, refused: sync.OnceFunc(func() { close(waits) })}
 	r.o = o
 	stopped := make(chan error)
 	go func() {
@@ -137,7 +137,7 @@ func TestABrokerThatIsRefusedChangesNothing(t *testing.T) {
 func TestTheDirectoryIsGivenBackLast(t *testing.T) {
 	var left map[string]string
 	watched := &lockFS{FS: unsyncedFS{mmaplog.OS}, noSnapshots: true}
-	r := newRig(t, func(o *Options) { o.FS = watched })
+	r := newRig(t, func(o *Options) { o.Internal.FS = watched })
 	watched.leaving = func() { left = files(t, r.o.Dir) }
 	c := r.dial()
 	c.sendBodies("jobs", "now")

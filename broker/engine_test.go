@@ -255,7 +255,7 @@ func TestRetentionChangesWhileTheBrokerRuns(t *testing.T) {
 func TestWatermarkChangesWhileTheBrokerRuns(t *testing.T) {
 	const segment = 1 << 20
 	disk := newSmallDisk(noReserve{unsyncedFS{mmaplog.OS}}, 200*segment, 1000*segment)
-	r := newRig(t, func(o *Options) { o.FS, o.Watermark, o.SegmentBytes = disk, 90, segment })
+	r := newRig(t, func(o *Options) { o.Internal.FS, o.Watermark, o.SegmentBytes = disk, 90, segment })
 	c := r.dial()
 	send := &protocol.SendRequest{Topic: "jobs", Queue: protocol.AnyQueue, Messages: [][]byte{encoded(t, "x")}}
 	for _, x := range []struct {
@@ -273,7 +273,7 @@ func TestWatermarkChangesWhileTheBrokerRuns(t *testing.T) {
 // TestAdjustUnderLoad is for the race detector.
 func TestAdjustUnderLoad(t *testing.T) {
 	disk := newSmallDisk(noReserve{unsyncedFS{mmaplog.OS}}, 900<<30, 1000<<30) // the machine's may be full
-	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes, o.Manual, o.Clock = disk, 64<<10, false, nil })
+	r := newRig(t, func(o *Options) { o.Internal.FS, o.SegmentBytes, o.Internal.Manual, o.Clock = disk, 64<<10, false, nil })
 	c := r.dial()
 	var changes sync.WaitGroup
 	changes.Go(func() {

@@ -14,6 +14,7 @@ import (
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/system/enginehook"
 	"github.com/leasemq/leasemq/internal/testing/archives"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
@@ -37,8 +38,9 @@ func withArchive(t *testing.T, a archives.Archive, files archives.Directory, tes
 		a.SetClock()
 		b := &archivedBroker{t: t, archive: a, files: files, disk: archives.NewDisk()}
 		b.options = broker.Options{
-			Dir: testdir.New(t), FS: b.disk, IO: mmaplog.IOStaged, RingBytes: 1 << 20, Retention: broker.Retention{Age: -1},
-			Clock: brokertest.NewClock(), Seed: 1,
+			Dir: testdir.New(t), IO: mmaplog.IOStaged, RingBytes: 1 << 20, Retention: broker.Retention{Age: -1},
+			Clock:    brokertest.NewClock(),
+			Internal: enginehook.Options{FS: b.disk, Seed: 1},
 		}
 		files.Put(t, b.disk, b.options.Dir)
 		test(t, b)

@@ -32,7 +32,7 @@ func newFairRig(t testing.TB, rules protocol.GroupRules, change func(*Options)) 
 }
 
 // large configures a rig for a large backlog, on which the checks of Options.Verify would take most of the time.
-func large(o *Options) { o.Verify, o.SegmentBytes, o.RingBytes = false, 16<<20, 16<<20 }
+func large(o *Options) { o.Internal.Verify, o.SegmentBytes, o.RingBytes = false, 16<<20, 16<<20 }
 
 // sendOf sends n messages whose body is their order key. keyOf returns the key of each.
 func (f *fairRig) sendOf(n int, keyOf func(i int) string) {

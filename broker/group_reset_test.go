@@ -241,7 +241,7 @@ func TestResetToATimeBeforeOverdueMessages(t *testing.T) {
 	}{"a few": {5, false}, "more than a block of the index": {700, false}, "copied out of old log": {5, true}} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t, func(o *Options) {
-				if o.Verify = false; x.copied {
+				if o.Internal.Verify = false; x.copied {
 					shortLog(o)
 				}
 			})

@@ -184,7 +184,7 @@ func TestLimitsOfTracebacksAgree(t *testing.T) {
 // waits until that is on the disk, too.
 func TestAttemptsAreToldWhenTheyAreStored(t *testing.T) {
 	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
-	r := newRig(t, func(o *Options) { o.FS, o.Fsync = disk, mmaplog.SyncAlways })
+	r := newRig(t, func(o *Options) { o.Internal.FS, o.Fsync = disk, mmaplog.SyncAlways })
 	c := r.dial()
 	sent := c.sendBodies("jobs", "x")[0]
 	session := c.limited("g", protocol.GroupRules{})

@@ -81,7 +81,7 @@ func TestStartWithinEndsTheTries(t *testing.T) {
 
 // The test's clock stands still, so only the failure itself can start the leader's loop.
 func TestRetryThatWouldBeLateFreesItsKeyAtOnce(t *testing.T) {
-	r := newRig(t, func(o *Options) { o.Manual = false })
+	r := newRig(t, func(o *Options) { o.Internal.Manual = false })
 	c, s := r.keyed(orderedSlowRetries)
 	c.sendPair("jobs", time.Minute)
 	c.failOnce(s, "jobs", "no route")

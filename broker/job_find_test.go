@@ -276,7 +276,7 @@ func TestFindCopiedMessage(t *testing.T) {
 
 func TestASearchFollowsAMessageThatIsCopiedAgain(t *testing.T) {
 	disk := &heldFS{FS: unsyncedFS{mmaplog.OS}}
-	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes = disk, 64<<10 })
+	r := newRig(t, func(o *Options) { o.Internal.FS, o.SegmentBytes = disk, 64<<10 })
 	ids := r.copiedJobs()
 	r.fill(r.dial(), "old", 2)
 	r.restart() // the copies must be read from their file
@@ -373,7 +373,7 @@ func withRetentionAfterEachRead(t *testing.T, delays []time.Duration, test func(
 		moved = false
 		t.Run(fmt.Sprintf("delays %v, read %d", delays, read), func(t *testing.T) {
 			disk := &heldFS{FS: unsyncedFS{mmaplog.OS}}
-			r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes = disk, 64<<10 })
+			r := newRig(t, func(o *Options) { o.Internal.FS, o.SegmentBytes = disk, 64<<10 })
 			c, session := r.keyed(protocol.GroupRules{InvisibleMs: 3_600_000})
 			message := keyed("k", "x")
 			if delays[0] > 0 {
@@ -448,7 +448,7 @@ func TestARecallNeverReportsADeliveredMessageAsRecalled(t *testing.T) {
 
 func TestAJobThatKeepsMovingDuringASearchIsNotReportedAsCancelled(t *testing.T) {
 	disk := &heldFS{FS: unsyncedFS{mmaplog.OS}}
-	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes, o.RingBytes = disk, 64<<10, 256<<10 })
+	r := newRig(t, func(o *Options) { o.Internal.FS, o.SegmentBytes, o.RingBytes = disk, 64<<10, 256<<10 })
 	c, delay := r.dial(), time.Hour
 	sent := c.send("jobs", after(delay, "x"))[0]
 	move := func() bool {
@@ -470,7 +470,7 @@ func TestAJobThatKeepsMovingDuringASearchIsNotReportedAsCancelled(t *testing.T) 
 
 func TestAWaitFollowsADelayedJobThatMovesAfterTheIndexWasRead(t *testing.T) {
 	disk := &heldFS{FS: unsyncedFS{mmaplog.OS}}
-	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes = disk, 64<<10 })
+	r := newRig(t, func(o *Options) { o.Internal.FS, o.SegmentBytes = disk, 64<<10 })
 	id := jobsOnDisk["delayed and copied"](r)
 	if err := r.e.Close(); err != nil { // this writes the index to a file
 		t.Fatal(err)
@@ -492,7 +492,7 @@ func TestAWaitFollowsADelayedJobThatMovesAfterTheIndexWasRead(t *testing.T) {
 
 func TestARecallDoesNotTakeAnUnreadableIndexForAnEndedMessage(t *testing.T) {
 	disk := &blindFS{FS: unsyncedFS{mmaplog.OS}}
-	r := newRig(t, func(o *Options) { o.FS, o.Verify = disk, false })
+	r := newRig(t, func(o *Options) { o.Internal.FS, o.Internal.Verify = disk, false })
 	c := r.dial()
 	sent := c.send("jobs", after(time.Hour, "x"))[0]
 	sent.Handle = c.reschedule("jobs", refOf(sent), farDelay).Handle

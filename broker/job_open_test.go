@@ -246,7 +246,7 @@ func TestListOpenInspectsABoundedNumberOfMessagesPerPage(t *testing.T) {
 	t.Parallel()
 	const batch, perPage = 4000, 4096
 	n := testsize.Choose(3, 3, 250) * batch
-	r := newRig(t, func(o *Options) { o.Verify = false })
+	r := newRig(t, func(o *Options) { o.Internal.Verify = false })
 	c, s := r.keyed(slowRetries)
 	c.take(s, 1)
 	before := c.retrying().position

@@ -216,7 +216,7 @@ func TestWaitNeedsTheRightToLookAtTopicAndGroup(t *testing.T) {
 
 func TestWaitsAreBoundedAndEndWithTheirTimeOrConnection(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, func(o *Options) { o.Verify = false })
+	r := newRig(t, func(o *Options) { o.Internal.Verify = false })
 	c, _, ids, _ := r.leasedJobs(1)
 	web := r.dial()
 	web.parkWaits(ids[0], protocol.MaxWaits, c)
@@ -356,7 +356,9 @@ type resultModel struct {
 
 func newResultModel(t *testing.T, seed uint64, policy Retention) *resultModel {
 	m := &resultModel{random: rand.New(rand.NewPCG(seed, 0)), policy: policy, disk: &faultFS{FS: unsyncedFS{mmaplog.OS}}}
-	m.rig = newRig(t, func(o *Options) { o.FS, o.SegmentBytes, o.Retention, o.Verify = m.disk, resultSegment, policy, false })
+	m.rig = newRig(t, func(o *Options) {
+		o.Internal.FS, o.SegmentBytes, o.Retention, o.Internal.Verify = m.disk, resultSegment, policy, false
+	})
 	m.c, _ = m.keyed(protocol.GroupRules{InvisibleMs: 3_600_000})
 	m.c.createTopic("other", 1)
 	return m

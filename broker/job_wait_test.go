@@ -339,7 +339,7 @@ func duringOutage(t *testing.T, test func(t *testing.T, c *conn, id [16]byte, di
 	for name, store := range jobsOnDisk {
 		t.Run(name, func(t *testing.T) {
 			disk := &heldFS{FS: unsyncedFS{mmaplog.OS}}
-			r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes = disk, 64<<10 })
+			r := newRig(t, func(o *Options) { o.Internal.FS, o.SegmentBytes = disk, 64<<10 })
 			id := store(r)
 			r.fill(r.dial(), "old", 2)
 			r.restart()
@@ -388,7 +388,7 @@ func TestAWaitReportsALongOutageOfTheDisk(t *testing.T) {
 // Clients begin a wait by key with a request that does not wait, because the topic may forget the key at any time.
 func TestAWaitByKeyOutlastsAShortOutageOfTheDisk(t *testing.T) {
 	disk := &heldFS{FS: unsyncedFS{mmaplog.OS}}
-	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes = disk, 64<<10 })
+	r := newRig(t, func(o *Options) { o.Internal.FS, o.SegmentBytes = disk, 64<<10 })
 	id := r.dial().send("jobs", keyed("key", "x"))[0].MessageID
 	r.fill(r.dial(), "old", 2)
 	r.restart()
@@ -403,7 +403,7 @@ func TestAWaitByKeyOutlastsAShortOutageOfTheDisk(t *testing.T) {
 
 func TestALongWaitOutlastsASecondOutageOfTheDisk(t *testing.T) {
 	disk := &heldFS{FS: unsyncedFS{mmaplog.OS}}
-	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes = disk, 64<<10 })
+	r := newRig(t, func(o *Options) { o.Internal.FS, o.SegmentBytes = disk, 64<<10 })
 	id := jobsOnDisk["delayed and copied"](r)
 	r.fill(r.dial(), "old", 2)
 	r.restart()

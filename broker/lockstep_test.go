@@ -174,8 +174,8 @@ func newLockstep(t *testing.T, seed uint64) *lockstep {
 		return ok && d.e.node.State.Leases.KnowsKey(slot, r.at.queue, r.at.offset)
 	}
 	d.rig = newRig(t, func(o *Options) {
-		o.SegmentBytes, o.RingBytes, o.Seed = 64<<10, 512<<10, seed
-		o.Verify = d.rnd.IntN(8) == 0
+		o.SegmentBytes, o.RingBytes, o.Internal.Seed = 64<<10, 512<<10, seed
+		o.Internal.Verify = d.rnd.IntN(8) == 0
 		o.Limits.MaxBodyBytes, o.Limits.LeasesPerSession, o.Limits.UniqueKeys = 1000, d.m.leasesPerSession, d.m.uniqueKeys
 	})
 	d.afterStart()
@@ -188,7 +188,7 @@ func newLockstep(t *testing.T, seed uint64) *lockstep {
 func (d *lockstep) afterStart() {
 	d.conns, d.reporter = []*conn{d.connect(), d.connect()}, d.greeted()
 	d.m.epoch = d.e.Epoch()
-	if !d.o.Verify {
+	if !d.o.Internal.Verify {
 		d.e.leader().KeepIndexInMemory() // writing its files would be most of the work
 	}
 	d.logf("the broker starts, epoch %d", d.m.epoch)

@@ -254,7 +254,7 @@ func TestBacklogOverRetention(t *testing.T) {
 
 // TestBacklogInPages: no page looks at more than its share, and together they have each row once.
 func TestBacklogInPages(t *testing.T) {
-	r := newRig(t, func(o *Options) { o.Verify = false })
+	r := newRig(t, func(o *Options) { o.Internal.Verify = false })
 	c := r.dial()
 	for i := range 10 {
 		c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: fmt.Sprintf("t%d", i), Queues: 500}, nil)
@@ -284,7 +284,7 @@ func TestBacklogInPages(t *testing.T) {
 
 // BenchmarkBacklogPage is one page, which is one hold of the section, of a broker with half a million cursors.
 func BenchmarkBacklogPage(b *testing.B) {
-	r := newRig(b, func(o *Options) { o.Verify, o.RingBytes, o.SegmentBytes = false, 64<<20, 64<<20 })
+	r := newRig(b, func(o *Options) { o.Internal.Verify, o.RingBytes, o.SegmentBytes = false, 64<<20, 64<<20 })
 	c := r.dial()
 	for i := range 64 {
 		c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: fmt.Sprintf("t%d", i), Queues: 1000}, nil)

@@ -268,7 +268,7 @@ func TestAUserLearnsNothingAboutTheTasksOfAHiddenTopic(t *testing.T) {
 
 func TestACensusStopsAtItsLimitAndSaysSo(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, func(o *Options) { o.Verify = false })
+	r := newRig(t, func(o *Options) { o.Internal.Verify = false })
 	c := r.greeted()
 	c.createTopic("jobs", 2)
 	s := c.limited("g", protocol.GroupRules{})

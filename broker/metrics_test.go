@@ -224,7 +224,7 @@ func TestTimelineFollowsAGroup(t *testing.T) {
 }
 
 func TestSamplingHoldsTheLockBrieflyAndReadsNothingWhileIdle(t *testing.T) {
-	r := newRig(t, func(o *Options) { o.Verify = false })
+	r := newRig(t, func(o *Options) { o.Internal.Verify = false })
 	c := r.greeted()
 	c.createTopic("jobs", 512)
 	for i := range 20 {

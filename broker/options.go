@@ -1,19 +1,13 @@
 package broker
 
 import (
-	"context"
 	"log/slog"
-	"os"
 	"time"
 
 	"github.com/leasemq/leasemq/broker/internal/node"
-	"github.com/leasemq/leasemq/consumequeue"
-	"github.com/leasemq/leasemq/internal/state"
-	"github.com/leasemq/leasemq/internal/storage/quorum"
 	"github.com/leasemq/leasemq/internal/storage/retention"
-	"github.com/leasemq/leasemq/internal/system/loginlimit"
+	"github.com/leasemq/leasemq/internal/system/enginehook"
 	"github.com/leasemq/leasemq/mmaplog"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 // The types in this file repeat those of package node, because the documentation of an alias shows no fields. The
@@ -23,11 +17,11 @@ import (
 type Options struct {
 	// Dir is the data directory. Open creates it if it does not exist.
 	Dir string
-	// IO selects how the log writes its segments. The default is mmaplog.IOAuto.
-	IO mmaplog.IOMode
-	// Fsync says when the log is flushed to disk. The default, mmaplog.SyncAlways, flushes before a send is confirmed.
-	Fsync mmaplog.Policy
-	// FsyncInterval is the time between two flushes with mmaplog.SyncInterval. The default is 100 ms.
+	// IO selects how the log writes its segments. The default is [IOAuto].
+	IO IOMode
+	// Fsync says when the log is flushed to disk. The default, [SyncAlways], flushes before a send is confirmed.
+	Fsync FlushPolicy
+	// FsyncInterval is the time between two flushes with [SyncInterval]. The default is 100 ms.
 	FsyncInterval time.Duration
 	// SegmentBytes is the size of a segment file, a multiple of 64 KiB. The default is 32 MiB. An existing log keeps
 	// its own size.
@@ -59,42 +53,39 @@ type Options struct {
 	// "leasemq shard set" gives it the list of shards. Open fails if the log has another name. A name has at most 255
 	// bytes, and senders accept only names that a topic could have.
 	Shard string
-	// Standby makes Open return an engine that only answers queries, until Engine.Lead is called.
-	Standby bool
-	// Quorum makes the engine a node of a cluster, which follows until Engine.Lead is called. Only the broker command
-	// can set it.
-	Quorum quorum.Quorum
-	// LoginLimit is the limit on wrong passwords that the engine shares with the HTTP ports. Only the broker command can
-	// set it. If it is nil, the engine has its own limit.
-	LoginLimit *loginlimit.Limit
-	// FrontStats, if set, returns network metrics that STATS adds to its answer. Event loops call it.
-	FrontStats func() []protocol.Stat
-	// Cluster marks the engine as a node of a cluster. It then never tells clients that their leases stand still, and
-	// raises close graces to protocol.ClusterCloseGraceMs. The network server needs its own Options.Cluster too.
-	Cluster bool
-	// Members, if set, returns the answer to LIST_MEMBERS. Event loops call it without the journal lock, so it must not
-	// block.
-	Members func() protocol.ListMembersAnswer
-	// ChangeCluster, if set, serves CHANGE_CLUSTER. A worker calls it, and it must return soon after ctx has ended.
-	ChangeCluster func(ctx context.Context, r protocol.ChangeClusterRequest) error
+	// Clock replaces the system clock in a test. brokertest.NewClock returns one for a testing/synctest bubble.
+	Clock Clock
 
-	// The remaining fields are for tests.
-
-	Clock  Clock // nil means the system clock
-	Manual bool  // no ticker: the test calls Tick
-	Verify bool  // check the invariants after every hold of the journal lock
-	// Observe is called under the journal lock after every record if Verify is set. hash describes the state that a
-	// replay of the log up to end must produce.
-	Observe func(end uint64, hash func() state.Hash)
-	// BeforeFire is called after due messages are taken from the delay index and before their FIRE record is written.
-	BeforeFire func()
-	Seed       uint64     // the seed of the jitter; 0 picks a random seed
-	FS         mmaplog.FS // nil means the real file system
-	// IndexFile opens the files of the queue index. The default is consumequeue.OpenFile.
-	IndexFile func(path string, size int64) (consumequeue.File, error)
-	// IndexRead reads entries from a file of the queue index. The default is os.File.ReadAt.
-	IndexRead func(f *os.File, b []byte, off int64) (int, error)
+	// Internal is for the programs and tests of leasemq itself. Leave it empty, because any release may change it.
+	Internal enginehook.Options
 }
+
+// FlushPolicy says when the log is flushed to disk.
+type FlushPolicy = mmaplog.Policy
+
+// The values of [Options.Fsync].
+const (
+	// SyncAlways flushes before a request is confirmed.
+	SyncAlways FlushPolicy = mmaplog.SyncAlways
+	// SyncInterval flushes every [Options.FsyncInterval]. A power loss can lose what was confirmed within about the last two
+	// intervals, but a killed process loses nothing.
+	SyncInterval FlushPolicy = mmaplog.SyncInterval
+	// SyncNever flushes only at the end of a segment and when the engine closes. It is for tests.
+	SyncNever FlushPolicy = mmaplog.SyncNever
+)
+
+// IOMode selects how the log writes its segments.
+type IOMode = mmaplog.IOMode
+
+// The values of [Options.IO].
+const (
+	// IOAuto selects IOMapped for a new data directory where the system supports it well, and otherwise IOStaged.
+	IOAuto IOMode = mmaplog.IOAuto
+	// IOMapped writes through a memory mapping.
+	IOMapped IOMode = mmaplog.IOMapped
+	// IOStaged writes only with system calls.
+	IOStaged IOMode = mmaplog.IOStaged
+)
 
 // AutoWatermark is the value of [Options.Watermark] that suits a shared disk too. Sends are refused when the free space
 // falls below a margin: a ninth of the broker's data, but at least 1 GiB, and at most a tenth of the disk.
@@ -121,22 +112,8 @@ func (o Options) forNode() node.Options {
 		LocalWithoutUsers: o.LocalWithoutUsers,
 		Shard:             o.Shard,
 		AssumeOutbox:      o.AssumeOutbox,
-		Standby:           o.Standby,
-		Quorum:            o.Quorum,
-		LoginLimit:        o.LoginLimit,
-		FrontStats:        o.FrontStats,
-		Cluster:           o.Cluster,
-		Members:           o.Members,
-		ChangeCluster:     o.ChangeCluster,
 		Clock:             o.Clock,
-		Manual:            o.Manual,
-		Verify:            o.Verify,
-		Observe:           o.Observe,
-		BeforeFire:        o.BeforeFire,
-		Seed:              o.Seed,
-		FS:                o.FS,
-		IndexFile:         o.IndexFile,
-		IndexRead:         o.IndexRead,
+		Internal:          o.Internal,
 	}
 }
 

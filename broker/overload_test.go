@@ -22,7 +22,7 @@ func halfBuffer(t *testing.T) *protocol.SendRequest {
 
 func TestOnlyHeartbeatsProbesAndSessionsPassASendThatWaitsForRoom(t *testing.T) {
 	disk := &stallFS{FS: unsyncedFS{mmaplog.OS}}
-	r := newRig(t, func(o *Options) { o.FS = disk })
+	r := newRig(t, func(o *Options) { o.Internal.FS = disk })
 	session, other := r.dial().register("g", "a").Session, r.dial().register("g", "b").Session
 	server, err := netserver.Listen(netserver.Options{
 		Listen: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler),
@@ -96,7 +96,7 @@ func TestALargeSendFindsRoomWheneverASmallOneDoes(t *testing.T) {
 	// fill returns how many sends fit beside a stalled disk. The one with the index large is a large one.
 	fill := func(large int) (accepted int) {
 		disk := &stallFS{FS: unsyncedFS{mmaplog.OS}}
-		c := newRig(t, func(o *Options) { o.FS, o.SegmentBytes, o.RingBytes = disk, 4<<20, 1<<20 }).dial()
+		c := newRig(t, func(o *Options) { o.Internal.FS, o.SegmentBytes, o.RingBytes = disk, 4<<20, 1<<20 }).dial()
 		c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "jobs", Queues: 1}, nil)
 		disk.stall.Lock()
 		defer disk.stall.Unlock()
@@ -113,7 +113,7 @@ func TestALargeSendFindsRoomWheneverASmallOneDoes(t *testing.T) {
 func TestSendsFillLittleOfTheBufferUntilTheLogHasProvedFast(t *testing.T) {
 	const sendBytes = 1 << 20
 	disk := &stallFS{FS: unsyncedFS{mmaplog.OS}}
-	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes, o.RingBytes = disk, 64<<20, 32<<20 })
+	r := newRig(t, func(o *Options) { o.Internal.FS, o.SegmentBytes, o.RingBytes = disk, 64<<20, 32<<20 })
 	c := r.dial()
 	c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "jobs", Queues: 1}, nil)
 	fill := func() (accepted int) {
@@ -159,7 +159,7 @@ func TestAWaitStaysBehindTheSendOfItsJob(t *testing.T) {
 
 func TestASendThatWaitsForRoomIsChargedToItsUserOnce(t *testing.T) {
 	disk := &stallFS{FS: unsyncedFS{mmaplog.OS}}
-	r, root, shop := limited(t, func(o *Options) { o.FS = disk })
+	r, root, shop := limited(t, func(o *Options) { o.Internal.FS = disk })
 	shop.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "jobs", Queues: 1}, nil)
 	session := shop.register("g", "a").Session
 	send := halfBuffer(t)

@@ -78,7 +78,7 @@ func TestEveryRequestBeginsAndEnds(t *testing.T) {
 // TestWaitingCountsAsTime of a request, and one whose connection has gone is counted, too.
 func TestWaitingCountsAsTime(t *testing.T) {
 	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
-	r := newRig(t, func(o *Options) { o.FS, o.Fsync = disk, mmaplog.SyncAlways })
+	r := newRig(t, func(o *Options) { o.Internal.FS, o.Fsync = disk, mmaplog.SyncAlways })
 	c, gone := r.dial(), r.dial()
 	pop := popRequest(c.register("g", "a").Session, "jobs", 1)
 	pop.AwaitMs = 60_000

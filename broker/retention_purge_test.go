@@ -33,7 +33,7 @@ func TestADeletedTopicGivesItsSpaceBack(t *testing.T) {
 // TestPurgeIsDurableBeforeWhoWaitsHears: a pop that a purge ends depends on it.
 func TestPurgeIsDurableBeforeWhoWaitsHears(t *testing.T) {
 	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
-	r := newRig(t, func(o *Options) { o.FS, o.Fsync = disk, mmaplog.SyncAlways })
+	r := newRig(t, func(o *Options) { o.Internal.FS, o.Fsync = disk, mmaplog.SyncAlways })
 	c := r.dial()
 	waits := c.parkPop(c.register("g", "me").Session, "jobs")
 	r.commit()

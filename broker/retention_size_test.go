@@ -30,7 +30,7 @@ func TestSizeLimitsHoldAtAnySpeed(t *testing.T) {
 }
 
 func TestGrowthOfTheLogWakesTheCleaner(t *testing.T) {
-	r := newRig(t, func(o *Options) { o.SegmentBytes, o.Retention.Bytes, o.Manual = 64<<10, 256<<10, false })
+	r := newRig(t, func(o *Options) { o.SegmentBytes, o.Retention.Bytes, o.Internal.Manual = 64<<10, 256<<10, false })
 	c := r.dial()
 	testwait.Until(t, "segments are deleted", func() bool {
 		r.fill(c, "jobs", 1)

@@ -186,7 +186,7 @@ func (f *fullForSnapshots) OpenFile(name string, flag int, mode os.FileMode) (mm
 // what makes room.
 func TestOldLogGoesThoughASnapshotFails(t *testing.T) {
 	disk := &fullForSnapshots{FS: unsyncedFS{mmaplog.OS}}
-	r := newRig(t, func(o *Options) { o.SegmentBytes, o.SnapshotBytes, o.FS = 64<<10, 32<<10, disk })
+	r := newRig(t, func(o *Options) { o.SegmentBytes, o.SnapshotBytes, o.Internal.FS = 64<<10, 32<<10, disk })
 	c := r.dial()
 	r.fill(c, "old", 4)
 	r.cover()

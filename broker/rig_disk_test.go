@@ -220,7 +220,7 @@ func (f *sickFile) ReadNoWait([]byte, int64) (int, error) { return 0, mmaplog.Er
 
 func newSickRig(t *testing.T, logger *slog.Logger) (*rig, *sickFS) {
 	disk := &sickFS{FS: unsyncedFS{mmaplog.OS}}
-	r := newRig(t, func(o *Options) { o.FS, o.SegmentBytes, o.Logger = disk, sickSegmentBytes, logger })
+	r := newRig(t, func(o *Options) { o.Internal.FS, o.SegmentBytes, o.Logger = disk, sickSegmentBytes, logger })
 	t.Cleanup(disk.heal)
 	return r, disk
 }
@@ -271,13 +271,13 @@ func newSmallDisk(files mmaplog.FS, free, total int64) *smallDisk {
 // onHalfFullDisk starts a broker with a watermark of 90 % on a disk of 1,000 segments, of which 500 are free.
 func onHalfFullDisk(t *testing.T, files mmaplog.FS, segmentBytes int64) (*rig, *smallDisk) {
 	disk := newSmallDisk(files, 500*segmentBytes, 1000*segmentBytes)
-	return newRig(t, func(o *Options) { o.FS, o.Watermark, o.SegmentBytes = disk, 90, segmentBytes }), disk
+	return newRig(t, func(o *Options) { o.Internal.FS, o.Watermark, o.SegmentBytes = disk, 90, segmentBytes }), disk
 }
 
 // onFullDisk has a session hold so many messages, and sends to "other" until that is refused.
 func onFullDisk(t *testing.T, held, size int) (r *rig, c *conn, s uint64, receipts [][]byte) {
 	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
-	r = newRig(t, func(o *Options) { o.FS, o.SegmentBytes, o.Verify = disk, 256<<10, false })
+	r = newRig(t, func(o *Options) { o.Internal.FS, o.SegmentBytes, o.Internal.Verify = disk, 256<<10, false })
 	c, s = r.keyed(protocol.GroupRules{InvisibleMs: 3_600_000})
 	for range held {
 		c.sendBodies("jobs", strings.Repeat("x", size))

@@ -111,7 +111,7 @@ func oldLogOnAFullDisk(t *testing.T, version uint32) (*rig, *noSegments) {
 	disk := &noSegments{FS: unsyncedFS{mmaplog.OS}}
 	return newRig(t, func(o *Options) {
 		unpack(t, "version1.tar.gz", o.Dir)
-		o.FS = disk
+		o.Internal.FS = disk
 		names, err := filepath.Glob(filepath.Join(o.Dir, "log", "*.log"))
 		if err != nil || len(names) < 2 {
 			t.Fatalf("%v, %v", names, err)

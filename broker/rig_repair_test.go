@@ -118,7 +118,7 @@ func newMendRig(t *testing.T, change func(*Options)) *mendRig {
 	m := &mendRig{disk: &heldFS{FS: unsyncedFS{mmaplog.OS}}, mends: &mendCounter{Handler: slog.DiscardHandler}}
 	m.time = &lockedClock{c: &testClock{wall: time.Unix(1_790_000_000, 0)}}
 	m.rig = newRig(t, func(o *Options) {
-		o.Clock, o.FS, o.Logger = m.time, m.disk, slog.New(m.mends)
+		o.Clock, o.Internal.FS, o.Logger = m.time, m.disk, slog.New(m.mends)
 		if change != nil {
 			change(o)
 		}

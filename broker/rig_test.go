@@ -16,6 +16,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/front"
 	"github.com/leasemq/leasemq/broker/internal/leader"
 	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/internal/system/enginehook"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
@@ -90,7 +91,8 @@ func newRig(t testing.TB, change func(*Options)) *rig {
 	r := &rig{t: t, clock: &testClock{wall: time.Unix(1_790_000_000, 0)}}
 	r.o = Options{
 		Dir: testdir.New(t), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 1 << 20,
-		Clock: r.clock, Manual: true, Verify: true, Seed: 1, FS: unsyncedFS{mmaplog.OS},
+		Clock:    r.clock,
+		Internal: enginehook.Options{Manual: true, Verify: true, Seed: 1, FS: unsyncedFS{mmaplog.OS}},
 	}
 	if change != nil {
 		change(&r.o)
@@ -339,4 +341,4 @@ func (r *rig) holds(do func()) uint64 {
 	return count() - before - 1
 }
 
-func unverified(o *Options) { o.Verify, o.SegmentBytes, o.RingBytes = false, 16<<20, 16<<20 }
+func unverified(o *Options) { o.Internal.Verify, o.SegmentBytes, o.RingBytes = false, 16<<20, 16<<20 }

@@ -182,7 +182,7 @@ func TestScheduleRunsOnceOnTheDaysWhenClocksChange(t *testing.T) {
 
 func TestTickStaysDueOnAFullDisk(t *testing.T) {
 	disk := newSmallDisk(noReserve{unsyncedFS{mmaplog.OS}}, 500<<20, 1000<<20)
-	r := newScheduleRig(t, func(o *Options) { o.FS, o.Watermark = disk, 90 })
+	r := newScheduleRig(t, func(o *Options) { o.Internal.FS, o.Watermark = disk, 90 })
 	r.s.EveryMs = 20_000
 	r.dial().putSchedule(r.s)
 	disk.free.Store(50 << 20)
@@ -208,7 +208,7 @@ func TestTicksContinueSoonAfterAFullBuffer(t *testing.T) {
 	const schedules = 300 // their messages fill the buffer more than twice
 	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
 	r := newRig(t, func(o *Options) {
-		o.FS, o.Fsync, o.Verify = disk, mmaplog.SyncAlways, false
+		o.Internal.FS, o.Fsync, o.Internal.Verify = disk, mmaplog.SyncAlways, false
 		o.SegmentBytes, o.RingBytes, o.Limits.MaxBodyBytes = 64<<10, 512<<10, 8<<10
 	})
 	c := r.dial()
@@ -388,7 +388,7 @@ func TestBadSchedulesAreRefused(t *testing.T) {
 
 func TestTenThousandSchedules(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, func(o *Options) { o.Verify, o.SegmentBytes, o.RingBytes = false, 16<<20, 16<<20 })
+	r := newRig(t, func(o *Options) { o.Internal.Verify, o.SegmentBytes, o.RingBytes = false, 16<<20, 16<<20 })
 	c := r.dial()
 	var last uint64
 	for i := range 10_000 {

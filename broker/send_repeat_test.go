@@ -68,7 +68,7 @@ func TestASequenceBelowTheWindowIsNeverOK(t *testing.T) {
 func BenchmarkSendNumbered(b *testing.B) {
 	for _, producer := range []uint64{0, 9} {
 		b.Run(fmt.Sprint("producer", producer), func(b *testing.B) {
-			r := newRig(b, func(o *Options) { o.Verify, o.SegmentBytes, o.RingBytes = false, 64<<20, 64<<20 })
+			r := newRig(b, func(o *Options) { o.Internal.Verify, o.SegmentBytes, o.RingBytes = false, 64<<20, 64<<20 })
 			c := r.dial()
 			c.sendBodies("jobs", "first")
 			sequence := uint64(0)

@@ -98,7 +98,7 @@ func BenchmarkSendKeyed(b *testing.B) {
 	const batch, batchesPerSecond = 100, 50
 	for _, jobs := range []string{"finished", "backlog"} {
 		b.Run(jobs, func(b *testing.B) {
-			r := newRig(b, func(o *Options) { o.Verify, o.SegmentBytes, o.RingBytes = false, 64<<20, 16<<20 })
+			r := newRig(b, func(o *Options) { o.Internal.Verify, o.SegmentBytes, o.RingBytes = false, 64<<20, 16<<20 })
 			c := r.dial()
 			c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "jobs", Queues: 8, UniqueKeyMs: 20_000}, nil)
 			c.register("g", "worker")

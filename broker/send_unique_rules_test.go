@@ -117,7 +117,7 @@ func TestLongKeyKeepsNoExpiredKeyInMemory(t *testing.T) {
 }
 
 func TestUniqueRulesAreLimitedAndEndWithTheirTopic(t *testing.T) {
-	u := newTimedRig(t, protocol.UniqueUntilWindow, 0, func(o *Options) { o.Verify = false })
+	u := newTimedRig(t, protocol.UniqueUntilWindow, 0, func(o *Options) { o.Internal.Verify = false })
 	for n := 0; n < protocol.MaxTopicUniqueRules; {
 		rules := make([]protocol.UniqueRule, protocol.MaxPutUniqueRules)
 		for i := range rules {

@@ -309,7 +309,7 @@ func TestRepeatedSendOfAnEndedJobIsStoredOnce(t *testing.T) {
 // If a crash lost the grant, the job would look ready while it runs, and a send would be dropped in its favour.
 func TestGrantThatFreesAUniqueKeyWaitsForTheDisk(t *testing.T) {
 	disk := &faultFS{FS: unsyncedFS{mmaplog.OS}}
-	u := newUniqueRig(t, protocol.UniqueUntilStarted, func(o *Options) { o.FS, o.Fsync = disk, mmaplog.SyncAlways })
+	u := newUniqueRig(t, protocol.UniqueUntilStarted, func(o *Options) { o.Internal.FS, o.Fsync = disk, mmaplog.SyncAlways })
 	s := u.bind("g")
 	u.free("at first")
 	disk.hold.Lock()

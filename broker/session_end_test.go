@@ -211,7 +211,7 @@ func TestManySessionsEndWithTheirConnections(t *testing.T) {
 	n := testsize.Choose(5_000, 5_000, 20_000)
 	for _, perConn := range []int{n, 1} {
 		t.Run(fmt.Sprint(perConn), func(t *testing.T) {
-			r := newRig(t, func(o *Options) { o.Verify = false })
+			r := newRig(t, func(o *Options) { o.Internal.Verify = false })
 			beating := func(name string) (conns []*conn) {
 				for i := range n {
 					if i%perConn == 0 {
@@ -245,7 +245,7 @@ func TestManySessionsEndWithTheirConnections(t *testing.T) {
 func TestTheLeaseClockGoesOnWhileSessionsEnd(t *testing.T) {
 	// Given thousands of sessions that fall silent, and a hold of the lock that takes 10 ms,
 	const sessions, holdTime = 3000, 10 * time.Millisecond
-	r := newRig(t, func(o *Options) { o.Verify = false })
+	r := newRig(t, func(o *Options) { o.Internal.Verify = false })
 	c := r.dial()
 	for i := range sessions {
 		c.register("g", fmt.Sprint(i))

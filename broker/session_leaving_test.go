@@ -276,7 +276,7 @@ func TestAWorkerThatStopsTogetherWithTheBrokerCountsNoLoss(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			f := newFleet(t, protocol.GroupRules{InvisibleMs: c.leaseMs}, "job")
 			m, _, _ := f.awaitJob()
-			f.o.Cluster = c.isCluster
+			f.o.Internal.Cluster = c.isCluster
 			if c.crashes {
 				f.restart()
 			} else if err := f.e.Close(); err != nil {

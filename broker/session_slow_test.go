@@ -64,8 +64,8 @@ func withSlowCommits(t *testing.T, test func(*testing.T, *slowRig)) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &slowRig{messages: payloads(t, "x")}
 		r.rig = newRig(t, func(o *Options) {
-			o.FS, o.Clock = slowWritesFS{o.FS, &r.writeTime}, pausedClock{journal.SystemClock(), &r.paused}
-			o.Manual, o.Verify = false, false
+			o.Internal.FS, o.Clock = slowWritesFS{o.Internal.FS, &r.writeTime}, pausedClock{journal.SystemClock(), &r.paused}
+			o.Internal.Manual, o.Internal.Verify = false, false
 		})
 		r.worker = r.dial()
 		r.worker.sendBodies("jobs", "x")

@@ -247,7 +247,7 @@ func TestConsumerThatWaitsForTheDiskIsNotStalled(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			disk := &stallFS{FS: unsyncedFS{mmaplog.OS}}
-			r := newRig(t, func(o *Options) { o.FS, o.Fsync = disk, x.policy })
+			r := newRig(t, func(o *Options) { o.Internal.FS, o.Fsync = disk, x.policy })
 			c := r.dial()
 			rules := protocol.GroupRules{StalledMs: 60_000, OnStalled: protocol.OnStalledRelease, SessionTimeoutMs: 30_000}
 			c.ok(protocol.OpCreateGroup, 0, longLeases(rules), nil)

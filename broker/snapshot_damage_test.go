@@ -167,7 +167,7 @@ func TestASnapshotOfAnotherLogIsSetAside(t *testing.T) {
 func TestRowsThatContradictEachOther(t *testing.T) {
 	t.Parallel()
 	testsize.NeedTime(t)
-	r := newRig(t, func(o *Options) { o.Verify = false })
+	r := newRig(t, func(o *Options) { o.Internal.Verify = false })
 	c, _, _ := r.busy()
 	c.sendBodies("more", "1", "2", "3")
 	s := c.register("g5", "z")
@@ -261,7 +261,7 @@ func TestASnapshotThatCannotBeReadIsPassedOver(t *testing.T) {
 	t.Parallel()
 	for i, which := range []string{"the older", "the newest"} {
 		disk := &unreadable{FS: unsyncedFS{mmaplog.OS}}
-		r := newRig(t, func(o *Options) { o.FS = disk })
+		r := newRig(t, func(o *Options) { o.Internal.FS = disk })
 		c := r.dial()
 		c.sendBodies("jobs", "1")
 		taken := []SnapshotReport{r.take()}

@@ -107,7 +107,7 @@ func TestARebuiltIndexSurvivesAPowerCut(t *testing.T) {
 		t.Fatal(err)
 	}
 	disk := newIndexDisk()
-	r.o.IndexFile = disk.open
+	r.o.Internal.IndexFile = disk.open
 	r.open()
 	if !r.e.node.Reindexed {
 		t.Fatal("the start did not rebuild the missing index")
@@ -126,7 +126,7 @@ func TestARebuiltIndexSurvivesAPowerCut(t *testing.T) {
 // TestNoPauseWhileASnapshotIsWritten: what happens while the file is being written is not in it, and is not held up by it.
 func TestTrafficGoesOnWhileASnapshotIsWritten(t *testing.T) {
 	disk := &slowSnapshots{FS: unsyncedFS{mmaplog.OS}, at: make(chan struct{}), goOn: make(chan struct{})}
-	r := newRig(t, func(o *Options) { o.FS = disk })
+	r := newRig(t, func(o *Options) { o.Internal.FS = disk })
 	c, session, receipt := r.busy()
 	// Given a snapshot whose file is stuck in its first write,
 	done := make(chan error, 1)
@@ -191,7 +191,7 @@ func TestASnapshotThatFailsLeavesTheOnesBefore(t *testing.T) {
 	t.Parallel()
 	for n := 1; ; n++ {
 		disk := &failingSnapshots{FS: unsyncedFS{mmaplog.OS}}
-		r := newRig(t, func(o *Options) { o.FS = disk })
+		r := newRig(t, func(o *Options) { o.Internal.FS = disk })
 		r.busy()
 		first := r.take()
 		r.dial().sendBodies("t0", "more")

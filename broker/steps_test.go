@@ -366,7 +366,7 @@ func TestAChildWhoseResultAFullDiskRefusesIsReportedAsLost(t *testing.T) {
 	t.Parallel()
 	const segment = 1 << 20
 	disk := newSmallDisk(noReserve{unsyncedFS{mmaplog.OS}}, 500*segment, 1000*segment)
-	r := newStepRig(t, func(o *Options) { o.FS, o.Watermark, o.SegmentBytes = disk, 90, segment })
+	r := newStepRig(t, func(o *Options) { o.Internal.FS, o.Watermark, o.SegmentBytes = disk, 90, segment })
 	r.c.sendBodies("t", "parent")
 	parent := r.takeOne()
 	r.c.step(r.session, parent, fanOut(t, "t", "k")...)
@@ -429,7 +429,7 @@ func TestTheSnapshotOfALargeFanOutFitsTheRoomThatIsReservedForIt(t *testing.T) {
 
 func TestLimitsOfOneJob(t *testing.T) {
 	t.Parallel()
-	r := newStepRig(t, func(o *Options) { o.SegmentBytes, o.Verify = 4<<20, false })
+	r := newStepRig(t, func(o *Options) { o.SegmentBytes, o.Internal.Verify = 4<<20, false })
 	r.c.sendBodies("t", "job")
 	job, full := r.takeOne(), false
 	for batch := range protocol.MaxJobSteps / protocol.MaxStepEntries {
@@ -453,7 +453,7 @@ func TestLimitsOfOneJob(t *testing.T) {
 func BenchmarkSleepingJobs(b *testing.B) {
 	const jobs = 1 << 20
 	defer cpusteal.Now().ReportTo(b)
-	r := newStepRig(b, func(o *Options) { o.SegmentBytes, o.Verify = 256<<20, false })
+	r := newStepRig(b, func(o *Options) { o.SegmentBytes, o.Internal.Verify = 256<<20, false })
 	heapBytes := func() float64 {
 		var m runtime.MemStats
 		runtime.GC()

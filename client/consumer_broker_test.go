@@ -18,6 +18,7 @@ import (
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/admin"
+	"github.com/leasemq/leasemq/internal/system/enginehook"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
@@ -43,7 +44,8 @@ func inHouseOn(t *testing.T, disk mmaplog.FS, fsync mmaplog.Policy, f func(t *te
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		h := &house{t: t, options: broker.Options{
-			Dir: testdir.New(t), FS: disk, IO: mmaplog.IOStaged, Fsync: fsync, SegmentBytes: 4 << 20, RingBytes: 4 << 20, Verify: true,
+			Dir: testdir.New(t), IO: mmaplog.IOStaged, Fsync: fsync, SegmentBytes: 4 << 20, RingBytes: 4 << 20,
+			Internal: enginehook.Options{FS: disk, Verify: true},
 		}}
 		h.open()
 		defer h.close()

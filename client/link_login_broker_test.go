@@ -18,6 +18,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/admin"
+	"github.com/leasemq/leasemq/internal/system/enginehook"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	_ "github.com/leasemq/leasemq/internal/testing/fastlogin"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
@@ -389,7 +390,8 @@ func TestClientWaitsOutTheLimitOnWrongPasswords(t *testing.T) {
 	discard := slog.New(slog.DiscardHandler)
 	limit := loginlimit.New(discard)
 	e, err := broker.Open(broker.Options{
-		Dir: t.TempDir(), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 1 << 20, LoginLimit: limit,
+		Dir: t.TempDir(), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 1 << 20,
+		Internal: enginehook.Options{LoginLimit: limit},
 	})
 	must(err)
 	defer e.Close()

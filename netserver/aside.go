@@ -4,7 +4,7 @@ import (
 	"slices"
 	"sort"
 
-	"github.com/leasemq/leasemq/netserver/conn"
+	"github.com/leasemq/leasemq/internal/system/netconn"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -15,7 +15,7 @@ import (
 // requests (start-time fair queueing). A request that is refused does not hold up other lanes, because another loop may
 // go on taking the room that it waits for.
 
-// laneHandler is the optional part of a Handler that lets the loop set requests aside. See conn.Handler.
+// laneHandler is the optional part of a Handler that lets the loop set requests aside. See netconn.Handler.
 type laneHandler interface {
 	Lane(protocol.Opcode) int
 }
@@ -46,7 +46,7 @@ func fitsTurn(op protocol.Opcode) bool { return op.LargeAnswerBytes() == 0 }
 // aside holds a connection's requests that are set aside. Each has an allocation of its own. One buffer would stay at
 // twice the size of its contents for as long as the overload lasts, and use up the budget.
 type aside struct {
-	lanes  [conn.NumLanes]lane
+	lanes  [netconn.NumLanes]lane
 	frames int
 	bytes  int
 }
@@ -85,7 +85,7 @@ func (a *aside) discard() {
 
 // dueLane returns a lane whose first request needs no turn, or nil.
 func (a *aside) dueLane() *lane {
-	for i := 0; a.frames > 0 && i < conn.NumLanes; i++ {
+	for i := 0; a.frames > 0 && i < netconn.NumLanes; i++ {
 		if n := &a.lanes[i]; len(n.frames) > 0 && !n.needsTurn() {
 			return n
 		}
@@ -143,7 +143,7 @@ func (l *loop) maySetAside(p *peer, op protocol.Opcode) bool {
 
 // joinLine puts the lanes of p that need a turn into the line.
 func (l *loop) joinLine(p *peer) {
-	for i := 0; p.aside.frames > 0 && i < conn.NumLanes; i++ {
+	for i := 0; p.aside.frames > 0 && i < netconn.NumLanes; i++ {
 		l.line.join(waiter{p, &p.aside.lanes[i]})
 	}
 }

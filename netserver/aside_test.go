@@ -4,8 +4,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/leasemq/leasemq/internal/system/netconn"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
-	"github.com/leasemq/leasemq/netserver/conn"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -24,7 +24,7 @@ func startLaned(t *testing.T, o Options) *laned { return startGranting(t, o, 0) 
 
 func startGranting(t *testing.T, o Options, asideBytes int) *laned {
 	h := &laned{fake: &fake{}, granted: asideBytes, accepted: map[string]int{}}
-	h.frame = func(p conn.Peer, header protocol.Header, body []byte) bool {
+	h.frame = func(p netconn.Peer, header protocol.Header, body []byte) bool {
 		if header.Opcode != protocol.OpSend && header.Opcode != protocol.OpFinish {
 			return true
 		}

@@ -8,25 +8,25 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/leasemq/leasemq/netserver/conn"
+	"github.com/leasemq/leasemq/internal/system/netconn"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 // answerer is the cheapest Handler: it answers each frame with an empty body at Flush.
 type answerer struct{ ids []protocol.Header }
 
-func (a *answerer) Open(conn.Peer)  {}
-func (a *answerer) Close(conn.Peer) {}
-func (a *answerer) Wake()           {}
-func (a *answerer) Drain()          {}
-func (a *answerer) Pending() int    { return 0 }
+func (a *answerer) Open(netconn.Peer)  {}
+func (a *answerer) Close(netconn.Peer) {}
+func (a *answerer) Wake()              {}
+func (a *answerer) Drain()             {}
+func (a *answerer) Pending() int       { return 0 }
 
-func (a *answerer) Frame(_ conn.Peer, h protocol.Header, _ []byte) bool {
+func (a *answerer) Frame(_ netconn.Peer, h protocol.Header, _ []byte) bool {
 	a.ids = append(a.ids, h)
 	return true
 }
 
-func (a *answerer) Flush(p conn.Peer) {
+func (a *answerer) Flush(p netconn.Peer) {
 	out := p.Out()
 	for _, h := range a.ids {
 		out = protocol.Header{Opcode: h.Opcode, Flags: protocol.FlagAnswer, RequestID: h.RequestID}.Append(out)

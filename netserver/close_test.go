@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/system/netconn"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
-	"github.com/leasemq/leasemq/netserver/conn"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -18,7 +18,7 @@ import (
 func TestTheFinalAnswersAreDeliveredBeforeTheClose(t *testing.T) {
 	const n = 24 << 20
 	f := &fake{}
-	f.answer = func(p conn.Peer, s staged) []byte {
+	f.answer = func(p netconn.Peer, s staged) []byte {
 		if s.h.Opcode != protocol.OpPop {
 			return s.body
 		}
@@ -46,7 +46,7 @@ func TestTheFinalAnswersAreDeliveredBeforeTheClose(t *testing.T) {
 func TestUnreadInputDoesNotCostTheGoodbye(t *testing.T) {
 	inFrame, proceed := make(chan struct{}), make(chan struct{})
 	f := &fake{}
-	f.frame = func(p conn.Peer, h protocol.Header, _ []byte) bool {
+	f.frame = func(p netconn.Peer, h protocol.Header, _ []byte) bool {
 		if h.Opcode == protocol.OpPop {
 			inFrame <- struct{}{}
 			<-proceed
@@ -84,8 +84,8 @@ func (fx *fixture) keepTicking() (stop func()) {
 // All answers of a loop entry precede the GOODBYE, whatever the order of the calls, and nothing follows it.
 func TestNothingFollowsTheGoodbye(t *testing.T) {
 	f := &fake{}
-	var peer conn.Peer
-	f.frame = func(p conn.Peer, h protocol.Header, _ []byte) bool {
+	var peer netconn.Peer
+	f.frame = func(p netconn.Peer, h protocol.Header, _ []byte) bool {
 		peer = p
 		if h.Opcode == protocol.OpPop {
 			p.Fail(protocol.Internal, "first")
@@ -153,7 +153,7 @@ func TestAClientThatDoesNotCloseIsClosed(t *testing.T) {
 
 func TestAClientThatDoesNotReadItsLastAnswersIsClosed(t *testing.T) {
 	f := &fake{}
-	f.flush = func(p conn.Peer) {
+	f.flush = func(p netconn.Peer) {
 		if n := f.batch[p][0].h.RequestID; n == 2 {
 			p.SetOut(append(p.Out(), make([]byte, 24<<20)...))
 			p.Fail(protocol.Internal, "test")
@@ -206,9 +206,9 @@ func TestNoWriteAfterAFailedOneReachesAReusedDescriptor(t *testing.T) {
 		}
 	}
 	inFrame, proceed, handled := make(chan struct{}), make(chan struct{}), make(chan struct{})
-	var victim conn.Peer
+	var victim netconn.Peer
 	f := &fake{nesting: true}
-	f.frame = func(p conn.Peer, h protocol.Header, _ []byte) bool {
+	f.frame = func(p netconn.Peer, h protocol.Header, _ []byte) bool {
 		switch h.Opcode {
 		case protocol.OpPop:
 			victim = p
@@ -263,15 +263,15 @@ func TestNoWriteAfterAFailedOneReachesAReusedDescriptor(t *testing.T) {
 func TestAConnectionThatDiesInItsWriteIsClosedOnce(t *testing.T) {
 	inFrame, proceed := make(chan struct{}), make(chan struct{})
 	f := &fake{}
-	f.frame = func(_ conn.Peer, h protocol.Header, _ []byte) bool {
+	f.frame = func(_ netconn.Peer, h protocol.Header, _ []byte) bool {
 		if h.Opcode == protocol.OpPop && h.RequestID == 2 {
 			inFrame <- struct{}{}
 			<-proceed
 		}
 		return true
 	}
-	f.answer = func(conn.Peer, staged) []byte { return make([]byte, 2<<20) }
-	f.close = func(p conn.Peer) { // re-entrant, from within the write
+	f.answer = func(netconn.Peer, staged) []byte { return make([]byte, 2<<20) }
+	f.close = func(p netconn.Peer) { // re-entrant, from within the write
 		p.SetOut(append(p.Out(), 1, 2, 3))
 		p.Fail(protocol.Internal, "late")
 	}
@@ -294,9 +294,9 @@ func TestAConnectionThatDiesInItsWriteIsClosedOnce(t *testing.T) {
 // One peer's loop entry may produce output for other peers. Each gets one write, at the end of the entry.
 func TestAnswersForOthersAreWrittenInTheSameEntry(t *testing.T) {
 	f := &fake{}
-	var peers []conn.Peer
-	f.open = func(p conn.Peer) { peers = append(peers, p) }
-	f.answer = func(_ conn.Peer, s staged) []byte {
+	var peers []netconn.Peer
+	f.open = func(p netconn.Peer) { peers = append(peers, p) }
+	f.answer = func(_ netconn.Peer, s staged) []byte {
 		if s.h.Opcode == protocol.OpSend {
 			for _, p := range peers {
 				head := protocol.Header{Opcode: protocol.OpPop, Flags: protocol.FlagAnswer, RequestID: 9}
@@ -337,7 +337,7 @@ func TestWhoClosedTheConnection(t *testing.T) {
 		}, true},
 	} {
 		closed := make(chan bool, 1)
-		fx := start(t, Options{}, &fake{close: func(p conn.Peer) { closed <- p.ClosedByBroker() }})
+		fx := start(t, Options{}, &fake{close: func(p netconn.Peer) { closed <- p.ClosedByBroker() }})
 		x.end(fx, fx.greeted())
 		if got := <-closed; got != x.want {
 			t.Errorf("%s: closed by the broker: %t", name, got)
@@ -348,9 +348,9 @@ func TestWhoClosedTheConnection(t *testing.T) {
 func TestAHandlerLearnsWhichAddressWasDialed(t *testing.T) {
 	dialed, matches := make(chan string, 1), make(chan [2]bool, 1)
 	f := &fake{}
-	f.answer = func(p conn.Peer, s staged) []byte {
+	f.answer = func(p netconn.Peer, s staged) []byte {
 		if s.h.Opcode == protocol.OpPop {
-			matches <- [2]bool{conn.HasLocalAddr(p, <-dialed), conn.HasLocalAddr(p, p.Addr())}
+			matches <- [2]bool{netconn.HasLocalAddr(p, <-dialed), netconn.HasLocalAddr(p, p.Addr())}
 		}
 		return s.body
 	}
@@ -371,7 +371,7 @@ func TestAHandlerLearnsWhetherAConnectionEndedByFIN(t *testing.T) {
 		"a reset": {(*client).reset, false},
 	} {
 		closed := make(chan bool, 1)
-		fx := start(t, Options{}, &fake{close: func(p conn.Peer) { closed <- conn.EndedByFIN(p) }})
+		fx := start(t, Options{}, &fake{close: func(p netconn.Peer) { closed <- netconn.EndedByFIN(p) }})
 		x.end(fx.greeted())
 		if got := <-closed; got != x.want {
 			t.Errorf("%s: ended by FIN: %t", name, got)

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/system/netconn"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
-	"github.com/leasemq/leasemq/netserver/conn"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -33,10 +33,10 @@ func stillRuns(t *testing.T, ended <-chan error) {
 func TestShutdownWaitsForOwedAnswers(t *testing.T) {
 	var owed atomic.Int64
 	owed.Store(1)
-	var waiter conn.Peer
+	var waiter netconn.Peer
 	f := &fake{}
 	f.owed = func() int { return int(owed.Load()) }
-	f.answer = func(p conn.Peer, s staged) []byte {
+	f.answer = func(p netconn.Peer, s staged) []byte {
 		if s.h.Opcode == protocol.OpPop {
 			waiter = p
 			return nil // a waiting pop
@@ -175,7 +175,7 @@ func TestCloseDropsEverythingAtOnce(t *testing.T) {
 
 // newFake returns another fake with the hooks of f, for a second loop.
 func newFake(f *fake) *fake {
-	return &fake{batch: make(map[conn.Peer][]staged), answer: f.answer, frame: f.frame, owed: f.owed}
+	return &fake{batch: make(map[netconn.Peer][]staged), answer: f.answer, frame: f.frame, owed: f.owed}
 }
 
 func TestAClusterNodeNeverSaysDraining(t *testing.T) {

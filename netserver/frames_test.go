@@ -7,9 +7,9 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/leasemq/leasemq/internal/system/netconn"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
-	"github.com/leasemq/leasemq/netserver/conn"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -20,7 +20,7 @@ func TestBodiesStayValidUntilFlush(t *testing.T) {
 	seed := int64(testsize.Seed())
 	f := &fake{}
 	refuse := rand.New(rand.NewSource(seed))
-	f.frame = func(_ conn.Peer, h protocol.Header, _ []byte) bool {
+	f.frame = func(_ netconn.Peer, h protocol.Header, _ []byte) bool {
 		if h.Opcode == protocol.OpSend && refuse.Intn(30) == 0 {
 			f.wake()
 			return false
@@ -138,8 +138,8 @@ func TestALargeBatchIsFlushedInTheMiddle(t *testing.T) {
 	most := 0
 	batch := 0
 	f := &fake{
-		frame: func(conn.Peer, protocol.Header, []byte) bool { batch++; return true },
-		flush: func(conn.Peer) { most = max(most, batch); batch = 0 },
+		frame: func(netconn.Peer, protocol.Header, []byte) bool { batch++; return true },
+		flush: func(netconn.Peer) { most = max(most, batch); batch = 0 },
 	}
 	fx := start(t, Options{}, f)
 	c := fx.greeted()
@@ -238,8 +238,8 @@ func TestASecondHelloAndAnUnknownOpcodeAreTheHandlers(t *testing.T) {
 
 // The Addr is that of the client, and the context is the handler's.
 func TestAPeerKnowsItsAddressAndContext(t *testing.T) {
-	f := &fake{open: func(p conn.Peer) { p.SetContext("state of " + p.Addr()) }}
-	f.answer = func(p conn.Peer, _ staged) []byte { return []byte(fmt.Sprint(p.Context())) }
+	f := &fake{open: func(p netconn.Peer) { p.SetContext("state of " + p.Addr()) }}
+	f.answer = func(p netconn.Peer, _ staged) []byte { return []byte(fmt.Sprint(p.Context())) }
 	fx := start(t, Options{}, f)
 	c := fx.connect()
 	c.send(request(protocol.OpHello, 1, nil))

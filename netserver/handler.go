@@ -1,6 +1,6 @@
 package netserver
 
-import "github.com/leasemq/leasemq/netserver/conn"
+import "github.com/leasemq/leasemq/internal/system/netconn"
 
 // Handler answers the requests of one event loop.
-type Handler = conn.Handler
+type Handler = netconn.Handler

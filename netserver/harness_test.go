@@ -17,8 +17,8 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
+	"github.com/leasemq/leasemq/internal/system/netconn"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
-	"github.com/leasemq/leasemq/netserver/conn"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -35,13 +35,13 @@ type staged struct {
 // wrong answer. Its hooks, which must be set before the server starts, replace parts of its behavior.
 type fake struct {
 	wakeUp atomic.Pointer[func()]
-	batch  map[conn.Peer][]staged
-	answer func(p conn.Peer, s staged) []byte // body of the answer; nil: none
-	frame  func(p conn.Peer, h protocol.Header, body []byte) bool
-	flush  func(p conn.Peer)
+	batch  map[netconn.Peer][]staged
+	answer func(p netconn.Peer, s staged) []byte // body of the answer; nil: none
+	frame  func(p netconn.Peer, h protocol.Header, body []byte) bool
+	flush  func(p netconn.Peer)
 	onWake func()
-	open   func(p conn.Peer)
-	close  func(p conn.Peer)
+	open   func(p netconn.Peer)
+	close  func(p netconn.Peer)
 	drain  func()
 	owed   func() int
 
@@ -63,7 +63,7 @@ func (f *fake) enter() func() {
 // wake calls the loop's wake function.
 func (f *fake) wake() { (*f.wakeUp.Load())() }
 
-func (f *fake) Open(p conn.Peer) {
+func (f *fake) Open(p netconn.Peer) {
 	defer f.enter()()
 	f.opens.Add(1)
 	if f.open != nil {
@@ -71,7 +71,7 @@ func (f *fake) Open(p conn.Peer) {
 	}
 }
 
-func (f *fake) Frame(p conn.Peer, h protocol.Header, body []byte) bool {
+func (f *fake) Frame(p netconn.Peer, h protocol.Header, body []byte) bool {
 	defer f.enter()()
 	if f.frame != nil && !f.frame(p, h, body) {
 		return false
@@ -80,7 +80,7 @@ func (f *fake) Frame(p conn.Peer, h protocol.Header, body []byte) bool {
 	return true
 }
 
-func (f *fake) Flush(p conn.Peer) {
+func (f *fake) Flush(p netconn.Peer) {
 	defer f.enter()()
 	f.flushes.Add(1)
 	if f.flush != nil {
@@ -108,7 +108,7 @@ func (f *fake) Wake() {
 	}
 }
 
-func (f *fake) Close(p conn.Peer) {
+func (f *fake) Close(p netconn.Peer) {
 	defer f.enter()()
 	f.closes.Add(1)
 	delete(f.batch, p)
@@ -147,7 +147,7 @@ func start(t *testing.T, o Options, f *fake) *fixture {
 	t.Helper()
 	leaks := goleak.IgnoreCurrent()
 	fx := &fixture{t: t, fake: f, clock: &fakeClock{now: time.Unix(1_000_000, 0)}, ticks: make(chan time.Time)}
-	f.batch = make(map[conn.Peer][]staged)
+	f.batch = make(map[netconn.Peer][]staged)
 	if o.Listen == "" {
 		o.Listen = "127.0.0.1:0"
 	}

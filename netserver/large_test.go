@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leasemq/leasemq/netserver/conn"
+	"github.com/leasemq/leasemq/internal/system/netconn"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -41,7 +41,7 @@ type byHand struct {
 func loopByHand(t *testing.T) *byHand {
 	h, f := &byHand{}, &fake{}
 	zeroes := make([]byte, protocol.MaxPopBytes)
-	f.answer = func(c conn.Peer, s staged) []byte {
+	f.answer = func(c netconn.Peer, s staged) []byte {
 		if s.h.Opcode.LargeAnswerBytes() == 0 {
 			return nil
 		}
@@ -177,7 +177,7 @@ func TestSocketsArePolledBetweenPasses(t *testing.T) {
 	c := fx.greeted()
 	runs, runsBefore := 0, 0
 	fx.onLoop(func(l *loop) {
-		f.flush = func(conn.Peer) { runsBefore = runs }
+		f.flush = func(netconn.Peer) { runsBefore = runs }
 		f.onWake = func() {
 			if runs++; runs == 100 || runsBefore > 0 {
 				return

@@ -4,15 +4,15 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/leasemq/leasemq/internal/system/netconn"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
-	"github.com/leasemq/leasemq/netserver/conn"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 // gnet does not recover from panics. A panic in a Handler method ends the affected connection with INTERNAL, and the
 // others are still served.
 func TestAPanicClosesOneConnection(t *testing.T) {
-	boom := func(p conn.Peer, h protocol.Header, _ []byte) bool {
+	boom := func(p netconn.Peer, h protocol.Header, _ []byte) bool {
 		if h.Opcode == protocol.OpPop {
 			panic("test: Frame")
 		}
@@ -20,13 +20,13 @@ func TestAPanicClosesOneConnection(t *testing.T) {
 	}
 	for name, f := range map[string]*fake{
 		"Frame": {frame: boom},
-		"Flush": {answer: func(_ conn.Peer, s staged) []byte {
+		"Flush": {answer: func(_ netconn.Peer, s staged) []byte {
 			if s.h.Opcode == protocol.OpPop {
 				panic("test: Flush")
 			}
 			return s.body
 		}},
-		"Frame and Close": {frame: boom, close: func(conn.Peer) { panic("test: Close") }},
+		"Frame and Close": {frame: boom, close: func(netconn.Peer) { panic("test: Close") }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var told any
@@ -53,7 +53,7 @@ func TestAPanicClosesOneConnection(t *testing.T) {
 }
 
 func TestAPanicInOpenClosesTheConnection(t *testing.T) {
-	f := &fake{open: func(conn.Peer) { panic("test: Open") }}
+	f := &fake{open: func(netconn.Peer) { panic("test: Open") }}
 	fx := start(t, Options{}, f)
 	c := fx.connect()
 	c.expectGoodbye(protocol.Internal)
@@ -108,7 +108,7 @@ func TestAFatalPanicEndsTheServer(t *testing.T) {
 	for _, where := range []string{"Frame", "Wake"} {
 		t.Run(where, func(t *testing.T) {
 			f := &fake{}
-			f.frame = func(_ conn.Peer, h protocol.Header, _ []byte) bool {
+			f.frame = func(_ netconn.Peer, h protocol.Header, _ []byte) bool {
 				if h.Opcode == protocol.OpPop {
 					panic("test: under the journal lock")
 				}

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leasemq/leasemq/netserver/conn"
+	"github.com/leasemq/leasemq/internal/system/netconn"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -21,7 +21,7 @@ type addrRecorder struct {
 	addrs chan string
 }
 
-func (r addrRecorder) Open(p conn.Peer) {
+func (r addrRecorder) Open(p netconn.Peer) {
 	r.addrs <- p.Addr()
 	r.fake.Open(p)
 }

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/system/netconn"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
-	"github.com/leasemq/leasemq/netserver/conn"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -18,7 +18,7 @@ const smallReceiveBuffer = 8 << 10
 // big is a fake that answers POP with n bytes and everything else as usual.
 func big(n int) *fake {
 	f := &fake{}
-	f.answer = func(_ conn.Peer, s staged) []byte {
+	f.answer = func(_ netconn.Peer, s staged) []byte {
 		if s.h.Opcode == protocol.OpPop {
 			return pattern(s.h.RequestID, n)
 		}
@@ -233,8 +233,8 @@ func TestASlowReaderThatReadsIsKept(t *testing.T) {
 func TestAboveTheHardCapTheConnectionIsClosed(t *testing.T) {
 	const hardCap = 8 << 20
 	f := &fake{}
-	var peers []conn.Peer
-	f.open = func(p conn.Peer) { peers = append(peers, p) }
+	var peers []netconn.Peer
+	f.open = func(p netconn.Peer) { peers = append(peers, p) }
 	push := make([]byte, 1<<20)
 	f.onWake = func() {
 		head := protocol.Header{Opcode: protocol.OpDrain, Flags: protocol.FlagPush}

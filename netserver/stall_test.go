@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/system/netconn"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
-	"github.com/leasemq/leasemq/netserver/conn"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -19,7 +19,7 @@ type gated struct {
 
 func newGated() *gated {
 	g := &gated{fake: &fake{}}
-	g.frame = func(_ conn.Peer, h protocol.Header, _ []byte) bool {
+	g.frame = func(_ netconn.Peer, h protocol.Header, _ []byte) bool {
 		if h.Opcode == protocol.OpSend && g.closed.Load() {
 			g.refusals.Add(1)
 			return false
@@ -117,7 +117,7 @@ func TestMoreThanTheCreditIsAFlowViolation(t *testing.T) {
 func TestAStalledConnectionHasNoTimeouts(t *testing.T) {
 	g := newGated()
 	hello := false
-	g.frame = func(conn.Peer, protocol.Header, []byte) bool { hello = true; return !g.closed.Load() }
+	g.frame = func(netconn.Peer, protocol.Header, []byte) bool { hello = true; return !g.closed.Load() }
 	fx := start(t, Options{}, g.fake)
 	c := fx.connect()
 	second := request(protocol.OpSend, 2, pattern(2, 100))
@@ -144,7 +144,7 @@ func TestBackloggedTellsOfUnparsedBytes(t *testing.T) {
 	g := newGated()
 	inFrame, proceed := make(chan bool), make(chan struct{})
 	var fx *fixture
-	g.answer = func(p conn.Peer, s staged) []byte {
+	g.answer = func(p netconn.Peer, s staged) []byte {
 		if s.h.Opcode == protocol.OpPop {
 			inFrame <- p.Backlogged()
 			<-proceed

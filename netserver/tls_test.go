@@ -20,9 +20,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/system/netconn"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
-	"github.com/leasemq/leasemq/netserver/conn"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -255,7 +255,7 @@ func TestAPeerKnowsItsCertificate(t *testing.T) {
 	files := testTLS(t)
 	config := files.server.Clone()
 	config.ClientAuth, config.ClientCAs = tls.VerifyClientCertIfGiven, files.roots
-	f := &fake{answer: func(p conn.Peer, _ staged) []byte {
+	f := &fake{answer: func(p netconn.Peer, _ staged) []byte {
 		switch state := p.TLS(); {
 		case state == nil:
 			return []byte("in the clear")
@@ -330,7 +330,7 @@ func TestAFloodOverTheCapWithTLS(t *testing.T) {
 // A connection from within the process is served like others, without a port.
 func TestConnectNeedsNoPort(t *testing.T) {
 	ofGnet(t)
-	f := &fake{answer: func(p conn.Peer, s staged) []byte { return append([]byte(p.Addr()+" "), s.body...) }}
+	f := &fake{answer: func(p netconn.Peer, s staged) []byte { return append([]byte(p.Addr()+" "), s.body...) }}
 	fx := start(t, Options{MaxConnections: 1}, f)
 	fx.greeted()
 	own, err := fx.Connect("console")

@@ -10,15 +10,15 @@ import (
 
 	"github.com/panjf2000/gnet/v2"
 
+	"github.com/leasemq/leasemq/internal/system/netconn"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
-	"github.com/leasemq/leasemq/netserver/conn"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 func TestWakesBeforeTheRunAreOne(t *testing.T) {
 	inFrame, proceed := make(chan struct{}), make(chan struct{})
 	f := &fake{}
-	f.frame = func(_ conn.Peer, h protocol.Header, _ []byte) bool {
+	f.frame = func(_ netconn.Peer, h protocol.Header, _ []byte) bool {
 		if h.Opcode == protocol.OpPop {
 			inFrame <- struct{}{}
 			<-proceed
@@ -165,7 +165,7 @@ func TestWakesDuringWritesAreNotEndless(t *testing.T) {
 func TestAWakePutOffRunsWithTheNextTraffic(t *testing.T) {
 	f := &fake{}
 	again := false
-	f.frame = func(conn.Peer, protocol.Header, []byte) bool { return true }
+	f.frame = func(netconn.Peer, protocol.Header, []byte) bool { return true }
 	fx := start(t, Options{}, f)
 	c := fx.greeted()
 	fx.onLoop(func(l *loop) {

@@ -7,7 +7,7 @@
 //
 //	synctest.Test(t, func(t *testing.T) {
 //		e, err := broker.Open(broker.Options{
-//			Dir: t.TempDir(), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, Clock: brokertest.NewClock(),
+//			Dir: t.TempDir(), IO: broker.IOStaged, Fsync: broker.SyncNever, Clock: brokertest.NewClock(),
 //		})
 //		s := brokertest.New(e)
 //		defer e.Close()

@@ -10,6 +10,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/admin"
+	"github.com/leasemq/leasemq/internal/system/enginehook"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
@@ -21,8 +22,9 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 func serve(t *testing.T, f func(t *testing.T, s *Server, c *client.Client)) {
 	synctest.Test(t, func(t *testing.T) {
 		e, err := broker.Open(broker.Options{
-			Dir: testdir.New(t), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 1 << 20, RingBytes: 1 << 20, Verify: true,
-			Clock: NewClock(),
+			Dir: testdir.New(t), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 1 << 20, RingBytes: 1 << 20,
+			Clock:    NewClock(),
+			Internal: enginehook.Options{Verify: true},
 		})
 		if err != nil {
 			t.Fatal(err)

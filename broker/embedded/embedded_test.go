@@ -65,7 +65,7 @@ func (nearlyFull) Space(string) (free, total int64, _ error) { return 100 << 20,
 func TestDefaultOptionsRefuseSendsOnANearlyFullDisk(t *testing.T) {
 	for watermark, want := range map[int]error{0: client.ErrStoreFull, broker.NoWatermark: nil} {
 		o := optionsFor(testdir.New(t))
-		o.FS, o.Watermark = nearlyFull{mmaplog.OS}, watermark
+		o.Internal.FS, o.Watermark = nearlyFull{mmaplog.OS}, watermark
 		if _, err := send(t.Context(), start(t, embedded.Options{Broker: o}).Client()); !errors.Is(err, want) {
 			t.Errorf("with the watermark %d, the send returned %v, want %v", watermark, err, want)
 		}

@@ -23,6 +23,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/enginehook"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -66,8 +67,9 @@ func (s *stage) startBroker() {
 	s.Helper()
 	var err error
 	s.engine, err = broker.Open(broker.Options{
-		Dir: s.dir, IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 4 << 20, RingBytes: 4 << 20, Verify: true,
-		Clock: brokertest.NewClock(),
+		Dir: s.dir, IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 4 << 20, RingBytes: 4 << 20,
+		Internal: enginehook.Options{Verify: true},
+		Clock:    brokertest.NewClock(),
 	})
 	s.check(err)
 	s.server.Store(brokertest.New(s.engine))

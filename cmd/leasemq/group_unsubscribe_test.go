@@ -127,7 +127,7 @@ func TestCommandInTheErrorOfASendFreesAFullDisk(t *testing.T) {
 		b.stop()
 		disk := crashfs.New[mmaplog.File, mmaplog.Mapping]()
 		disk.SetSpace(16 << 20)
-		b.options.FS = disk
+		b.options.Internal.FS = disk
 		b.start()
 		run := func(input, args string) string { return at(t, b, input, strings.Fields(args)...).stdout }
 		for _, args := range []string{

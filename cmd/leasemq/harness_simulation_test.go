@@ -129,8 +129,8 @@ func newBroker(t *testing.T, args ...string) *simulatedBroker {
 	}
 	b := &simulatedBroker{Addr: networks.get(t).newAddr(), Dir: f.Data, t: t}
 	b.options = f.EngineOptions(slog.New(slog.NewTextHandler(&b.log, nil)))
-	b.options.Verify, b.options.Clock, b.options.RingBytes = true, brokertest.NewClock(), 16<<20
-	b.options.Seed = testsize.Seed()
+	b.options.Internal.Verify, b.options.Clock, b.options.RingBytes = true, brokertest.NewClock(), 16<<20
+	b.options.Internal.Seed = testsize.Seed()
 	t.Cleanup(func() {
 		b.stop()
 		if t.Failed() {

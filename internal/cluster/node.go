@@ -84,8 +84,8 @@ func New(o Options) (n *Node, err error) {
 	if o.OnEngine == nil {
 		n.opts.OnEngine = func(*broker.Engine) {}
 	}
-	o.Broker.Cluster, o.Broker.Members, o.Broker.FrontStats = true, n.Members, n.stats
-	o.Broker.ChangeCluster = n.change
+	o.Broker.Internal.Cluster, o.Broker.Internal.Members, o.Broker.Internal.FrontStats = true, n.Members, n.stats
+	o.Broker.Internal.ChangeCluster = n.change
 	n.replica, err = replica.New(replica.Options{
 		Name: o.Name, Members: slices.Sorted(maps.Keys(o.Members)), Secret: o.Secret, Broker: o.Broker, Transport: n.links,
 		OnOpen: n.opts.OnEngine, OnLead: n.lead, OnClose: n.closeEngine, OnLeader: n.follow,

@@ -97,7 +97,7 @@ func (n *Node) stats() []protocol.Stat {
 	if l := n.leading.Load(); l != nil {
 		list = append(list, l.server.Stats().Named()...)
 	}
-	if more := n.opts.Broker.FrontStats; more != nil {
+	if more := n.opts.Broker.Internal.FrontStats; more != nil {
 		list = append(list, more()...)
 	}
 	return list

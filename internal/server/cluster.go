@@ -242,7 +242,7 @@ func (r *running) runNode(ctx context.Context, o cluster.Options, own *ownClient
 	if r.certificates != nil {
 		o.TLS = r.certificates.Config()
 	}
-	o.Broker.FrontStats = func() []protocol.Stat { return certificateStats(r.certificates) }
+	o.Broker.Internal.FrontStats = func() []protocol.Stat { return certificateStats(r.certificates) }
 	var node *cluster.Node
 	if r.http != nil {
 		defer r.http.Detach()

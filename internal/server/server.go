@@ -127,8 +127,8 @@ func Run(ctx context.Context, f *Config, p Process) error {
 		logger.Warn(warning)
 	}
 	options := f.EngineOptions(logger)
-	options.LoginLimit = logins
-	options.Verify = p.Verify
+	options.Internal.LoginLimit = logins
+	options.Internal.Verify = p.Verify
 	options.LocalWithoutUsers = !f.admitsAnyone()
 	r := &running{Process: p, started: f, certificates: certificates, http: http}
 	defer p.retireOldSite(ctx, f.Data, own, logger)()
@@ -149,7 +149,7 @@ func Run(ctx context.Context, f *Config, p Process) error {
 func (r *running) runAlone(ctx context.Context, options broker.Options, own *ownClient) error {
 	f, logger := r.started, r.Log.Logger
 	var front atomic.Pointer[netserver.Server]
-	options.FrontStats = func() []protocol.Stat {
+	options.Internal.FrontStats = func() []protocol.Stat {
 		if s := front.Load(); s != nil {
 			return append(s.Stats().Named(), certificateStats(r.certificates)...)
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/heartbeat"
 	"github.com/leasemq/leasemq/internal/container/fairqueue"
-	netconn "github.com/leasemq/leasemq/netserver/conn"
+	"github.com/leasemq/leasemq/internal/system/netconn"
 	"github.com/leasemq/leasemq/protocol"
 )
 

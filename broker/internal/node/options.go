@@ -2,19 +2,13 @@ package node
 
 import (
 	"cmp"
-	"context"
 	"log/slog"
-	"os"
 	"time"
 
-	"github.com/leasemq/leasemq/consumequeue"
-	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/internal/storage/journal"
-	"github.com/leasemq/leasemq/internal/storage/quorum"
 	"github.com/leasemq/leasemq/internal/storage/retention"
-	"github.com/leasemq/leasemq/internal/system/loginlimit"
+	"github.com/leasemq/leasemq/internal/system/enginehook"
 	"github.com/leasemq/leasemq/mmaplog"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 // Adjustable holds the Options that can change while the engine runs.
@@ -53,23 +47,12 @@ type Options struct {
 	LocalWithoutUsers bool
 	Shard             string
 	AssumeOutbox      bool
-	Standby           bool
-	Quorum            quorum.Quorum
-	LoginLimit        *loginlimit.Limit
-	FrontStats        func() []protocol.Stat
-	Cluster           bool
-	Members           func() protocol.ListMembersAnswer
-	ChangeCluster     func(ctx context.Context, r protocol.ChangeClusterRequest) error
 	Clock             Clock
-	Manual            bool
-	Verify            bool
-	Observe           func(end uint64, hash func() state.Hash)
-	BeforeFire        func()
-	Seed              uint64
-	FS                mmaplog.FS
-	IndexFile         func(path string, size int64) (consumequeue.File, error)
-	IndexRead         func(f *os.File, b []byte, off int64) (int, error)
+	Internal
 }
+
+// Internal names the embedded field of Options as package broker does.
+type Internal = enginehook.Options
 
 // Clock is the engine's source of time, which tests replace. A BootClock also counts the time during which the machine
 // was suspended.

@@ -29,7 +29,7 @@ type dying struct {
 
 func startDying(t *testing.T) *dying {
 	d := &dying{dir: t.TempDir()}
-	d.running = startChanged(t, d.dir, func(o *broker.Options) { o.FS, o.SnapshotBytes = d.pages.On(mmaplog.OS), 1<<30 })
+	d.running = startChanged(t, d.dir, func(o *broker.Options) { o.Internal.FS, o.SnapshotBytes = d.pages.On(mmaplog.OS), 1<<30 })
 	must(t, d.CreateTopicWith(within(t), "t", client.TopicOptions{Queues: 1}))
 	return d
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/admin/inspect"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/enginehook"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -69,7 +70,8 @@ func newRig(t testing.TB, change func(*broker.Options)) *rig {
 	r := &rig{t: t, clock: &testClock{}}
 	r.o = broker.Options{
 		Dir: testdir.New(t), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncAlways, SegmentBytes: segmentBytes, RingBytes: 1 << 20,
-		Clock: r.clock, Manual: true, Verify: true, Seed: 1, Retention: broker.Retention{Age: -1},
+		Clock: r.clock, Retention: broker.Retention{Age: -1},
+		Internal: enginehook.Options{Manual: true, Verify: true, Seed: 1},
 	}
 	if change != nil {
 		change(&r.o)

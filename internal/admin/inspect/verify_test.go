@@ -430,7 +430,7 @@ func TestMessagesThatShouldBeThere(t *testing.T) {
 func TestBesideABusyBroker(t *testing.T) {
 	r := newRig(t, func(o *broker.Options) {
 		o.Retention.Bytes = 4 * segmentBytes
-		o.Verify = false
+		o.Internal.Verify = false
 	})
 	rounds := 12
 	if testing.Short() {

@@ -12,9 +12,9 @@ import (
 	"sync/atomic"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/system/netconn"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/netserver"
-	"github.com/leasemq/leasemq/netserver/conn"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -99,14 +99,14 @@ type eventLoop struct {
 
 var _ netserver.Handler = (*eventLoop)(nil)
 
-func (*eventLoop) Open(conn.Peer)    {}
-func (*eventLoop) Close(conn.Peer)   {}
-func (*eventLoop) Wake()             {}
-func (*eventLoop) Drain()            {}
-func (*eventLoop) Pending() int      { return 0 }
-func (l *eventLoop) Flush(conn.Peer) { l.e.log.Kick() }
+func (*eventLoop) Open(netconn.Peer)    {}
+func (*eventLoop) Close(netconn.Peer)   {}
+func (*eventLoop) Wake()                {}
+func (*eventLoop) Drain()               {}
+func (*eventLoop) Pending() int         { return 0 }
+func (l *eventLoop) Flush(netconn.Peer) { l.e.log.Kick() }
 
-func (l *eventLoop) Frame(p conn.Peer, h protocol.Header, body []byte) bool {
+func (l *eventLoop) Frame(p netconn.Peer, h protocol.Header, body []byte) bool {
 	answer := protocol.Header{Opcode: h.Opcode, Flags: protocol.FlagAnswer, RequestID: h.RequestID}
 	out := p.Out()
 	at := len(out)

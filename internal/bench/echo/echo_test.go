@@ -13,8 +13,8 @@ import (
 	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/system/netconn"
 	"github.com/leasemq/leasemq/mmaplog"
-	"github.com/leasemq/leasemq/netserver/conn"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -103,7 +103,7 @@ func TestEveryMessageIsAnswered(t *testing.T) {
 
 // peer is a fake connection that records what the server does with it.
 type peer struct {
-	conn.Peer
+	netconn.Peer
 	out    []byte
 	failed protocol.Status
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/admin/backup"
 	"github.com/leasemq/leasemq/internal/admin/inspect"
+	"github.com/leasemq/leasemq/internal/system/enginehook"
 	"github.com/leasemq/leasemq/internal/testing/archives"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
@@ -123,7 +124,7 @@ func wantWholeRestore(t *testing.T, c archivedCluster) {
 	must(t, err)
 	wantVerified(t, data)
 
-	e, err := broker.Open(broker.Options{Dir: data, IO: mmaplog.IOStaged, RingBytes: 1 << 20, Clock: brokertest.NewClock(), Seed: 1})
+	e, err := broker.Open(broker.Options{Dir: data, IO: mmaplog.IOStaged, RingBytes: 1 << 20, Clock: brokertest.NewClock(), Internal: enginehook.Options{Seed: 1}})
 	must(t, err)
 	server := brokertest.New(e)
 	t.Cleanup(func() {

@@ -26,6 +26,7 @@ import (
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/internal/system/enginehook"
 	"github.com/leasemq/leasemq/internal/testing/badsector"
 	"github.com/leasemq/leasemq/internal/testing/crashfs"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
@@ -123,7 +124,8 @@ type node struct {
 func newCluster(t *testing.T, seed uint64, n int, change func(*cluster)) *cluster {
 	c := &cluster{t: t, rnd: &random{rnd: rand.New(rand.NewPCG(seed, 36))}}
 	c.options = broker.Options{
-		IO: mmaplog.IOStaged, SegmentBytes: 64 << 10, RingBytes: 256 << 10, SnapshotBytes: 96 << 10, Verify: true, Seed: seed,
+		IO: mmaplog.IOStaged, SegmentBytes: 64 << 10, RingBytes: 256 << 10, SnapshotBytes: 96 << 10,
+		Internal: enginehook.Options{Verify: true, Seed: seed},
 	}
 	c.net = newNetwork(c)
 	for range n {
@@ -211,9 +213,9 @@ func (x *node) options() Options {
 	for _, y := range x.c.nodes {
 		o.Members = append(o.Members, y.name)
 	}
-	o.Broker.Dir, o.Broker.FS, o.Broker.Clock = x.dir, x.sectors.On(sickDisk{x.disk, x}), skewedClock{time.Now(), x.skew}
+	o.Broker.Dir, o.Broker.Internal.FS, o.Broker.Clock = x.dir, x.sectors.On(sickDisk{x.disk, x}), skewedClock{time.Now(), x.skew}
 	o.Broker.Logger = slog.New(slog.NewTextHandler(x.c, nil)).With("node", x.name)
-	o.Broker.IndexRead = x.readIndex
+	o.Broker.Internal.IndexRead = x.readIndex
 	if x.adjust != nil {
 		x.adjust(&o.Broker)
 	}

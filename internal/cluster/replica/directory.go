@@ -39,7 +39,7 @@ type directory struct {
 // openDirectory locks raft/ and loads or creates its state.
 func openDirectory(o *Options) (_ *directory, err error) {
 	b := &o.Broker
-	d := &directory{fs: b.FS, path: filepath.Join(b.Dir, quorum.StateFile), secret: o.Secret, founded: make(chan struct{})}
+	d := &directory{fs: b.Internal.FS, path: filepath.Join(b.Dir, quorum.StateFile), secret: o.Secret, founded: make(chan struct{})}
 	defer func() {
 		if err != nil {
 			d.close()
@@ -47,17 +47,17 @@ func openDirectory(o *Options) (_ *directory, err error) {
 			d.stored.Store(new(d.state))
 		}
 	}()
-	if d.lock, err = lockDirectory(b.FS, b.Dir, b.LockWait); err != nil {
+	if d.lock, err = lockDirectory(b.Internal.FS, b.Dir, b.LockWait); err != nil {
 		return nil, err
 	}
-	segmentBytes, err := segmentBytesIn(b.FS, b.Dir)
+	segmentBytes, err := segmentBytesIn(b.Internal.FS, b.Dir)
 	if err != nil {
 		return nil, err
 	}
 	s := &d.state
-	d.file, err = b.FS.OpenFile(d.path, os.O_RDWR, 0)
+	d.file, err = b.Internal.FS.OpenFile(d.path, os.O_RDWR, 0)
 	if err == nil {
-		*s, err = loadState(b.FS, d.file, d.path)
+		*s, err = loadState(b.Internal.FS, d.file, d.path)
 	}
 	switch {
 	case errors.Is(err, errStateDamaged):

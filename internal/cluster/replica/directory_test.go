@@ -14,6 +14,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/internal/storage/quorum"
+	"github.com/leasemq/leasemq/internal/system/enginehook"
 	"github.com/leasemq/leasemq/internal/testing/crashfs"
 	"github.com/leasemq/leasemq/mmaplog"
 )
@@ -21,7 +22,7 @@ import (
 func newDisk() *disk { return crashfs.New[mmaplog.File, mmaplog.Mapping]() }
 
 func optionsOn(d *disk, name string) Options {
-	return Options{Name: name, Members: []string{"a", "b", "c"}, Secret: []byte("secret"), Broker: broker.Options{Dir: "data", FS: d, SegmentBytes: 64 << 10}}
+	return Options{Name: name, Members: []string{"a", "b", "c"}, Secret: []byte("secret"), Broker: broker.Options{Dir: "data", SegmentBytes: 64 << 10, Internal: enginehook.Options{FS: d}}}
 }
 
 func open(t *testing.T, o Options) *Replica {
@@ -119,7 +120,7 @@ func TestWrongDirectoriesAndSettingsAreRefused(t *testing.T) {
 		_, err := New(o)
 		wantError(t, err, want)
 	}
-	_, err := broker.Open(broker.Options{Dir: "data", FS: d.Clone()})
+	_, err := broker.Open(broker.Options{Dir: "data", Internal: enginehook.Options{FS: d.Clone()}})
 	wantError(t, err, "belongs to a cluster")
 }
 

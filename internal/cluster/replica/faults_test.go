@@ -384,7 +384,7 @@ func TestDelayedMessagesComeOnceAndNeverEarly(t *testing.T) {
 	t.Parallel()
 	const count, delay = 2000, 5 * time.Second
 	skew := func(c *cluster) {
-		c.options.Verify = false
+		c.options.Internal.Verify = false
 		for i, x := range c.nodes {
 			x.skew = time.Duration(i) * time.Hour
 		}
@@ -448,7 +448,7 @@ func TestDelayedMessagesComeOnceAndNeverEarly(t *testing.T) {
 
 func TestFollowersStayBoundedUnderRetention(t *testing.T) {
 	t.Parallel()
-	short := func(c *cluster) { c.options.Retention.Age, c.options.Verify = time.Second, false }
+	short := func(c *cluster) { c.options.Retention.Age, c.options.Internal.Verify = time.Second, false }
 	tell(t, short, func(t *testing.T, s *story) {
 		session := s.register(s.Client)
 		work := func(rounds int) {

@@ -33,7 +33,7 @@ func TestWriteArchive(t *testing.T) {
 	if *newArchive == "" {
 		t.Skip("only with -new-archive")
 	}
-	tell(t, func(c *cluster) { c.options.Cluster = true }, func(t *testing.T, s *story) {
+	tell(t, func(c *cluster) { c.options.Internal.Cluster = true }, func(t *testing.T, s *story) {
 		s.eventually("the format rises", time.Minute, func() bool { return s.first.format() == codec.NewestFormat })
 		session := s.register(s.Client)
 		s.send("done" + strings.Repeat(" ", 40<<10))

@@ -71,7 +71,7 @@ func TestLogOfAClusterOpensAsASingleBroker(t *testing.T) {
 		x.kill()
 		o := s.options
 		alone := x.disk.Clone()
-		o.Dir, o.FS = x.dir, alone
+		o.Dir, o.Internal.FS = x.dir, alone
 		must(t, alone.Remove(filepath.Join(x.dir, quorum.StateFile)))
 		e, err := broker.Open(o)
 		must(t, err)

@@ -213,7 +213,7 @@ func TestSingleBrokerBecomesAClusterAndGrowsToFive(t *testing.T) {
 		newCluster(t, 1, 3, func(c *cluster) {
 			s.cluster = c
 			x, o := c.nodes[1], c.options
-			o.Dir, o.FS = x.dir, x.disk
+			o.Dir, o.Internal.FS = x.dir, x.disk
 			e, err := broker.Open(o)
 			must(t, err)
 			x.server, x.leader = brokertest.New(e), x.name
@@ -319,7 +319,7 @@ func TestSurvivorOfALostMajorityFoundsANewCluster(t *testing.T) {
 
 func TestDifferentStatesAreReported(t *testing.T) {
 	t.Parallel()
-	tell(t, func(c *cluster) { c.options.Verify = false }, func(t *testing.T, s *story) {
+	tell(t, func(c *cluster) { c.options.Internal.Verify = false }, func(t *testing.T, s *story) {
 		diverged := func() (names string) {
 			for _, m := range s.first.replica.Status().Members {
 				if m.Diverged {
@@ -352,7 +352,7 @@ func TestDifferentStatesAreReported(t *testing.T) {
 // a sender that has been elected again.
 func TestAnswerToAMessageOfAnEarlierTermMakesNoNodeStartOver(t *testing.T) {
 	t.Parallel()
-	short := func(c *cluster) { c.options.Retention.Age, c.options.Verify = time.Second, false }
+	short := func(c *cluster) { c.options.Retention.Age, c.options.Internal.Verify = time.Second, false }
 	tell(t, short, func(t *testing.T, s *story) {
 		x, next := s.others(s.first)[0], s.others(s.first)[1]
 		s.fill(500)
@@ -443,7 +443,7 @@ func (s *story) overfill() {
 
 func TestLearnerThatReturnsLateKeepsItsNewCopy(t *testing.T) {
 	t.Parallel()
-	small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Verify = 256<<10, false }
+	small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Internal.Verify = 256<<10, false }
 	tell(t, small, func(t *testing.T, s *story) {
 		x := s.abandonCopy()
 		s.heal()
@@ -454,7 +454,7 @@ func TestLearnerThatReturnsLateKeepsItsNewCopy(t *testing.T) {
 
 func TestLogIsNotKeptForeverForASecondAbandonedCopy(t *testing.T) {
 	t.Parallel()
-	small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Verify = 256<<10, false }
+	small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Internal.Verify = 256<<10, false }
 	tell(t, small, func(t *testing.T, s *story) {
 		s.interruptCopy(s.abandonCopy())
 		s.overfill()

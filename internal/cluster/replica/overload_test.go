@@ -97,7 +97,7 @@ func TestGuardsDoNoHarmUnderOverload(t *testing.T) {
 		}, promised},
 	} {
 		t.Run(name, func(t *testing.T) {
-			tell(t, func(c *cluster) { withWatermark(1 << 30)(c); c.options.Verify = false }, func(t *testing.T, s *story) {
+			tell(t, func(c *cluster) { withWatermark(1 << 30)(c); c.options.Internal.Verify = false }, func(t *testing.T, s *story) {
 				s.sendBacklog()
 				must(t, s.CreateTopicWith(s.ctx, "payments", client.TopicOptions{Queues: 1}))
 				must(t, s.CreateGroupWith(s.ctx, "payments", client.GroupOptions{Heartbeat: time.Second, SessionTimeout: sessionTimeout}))

@@ -76,7 +76,7 @@ func TestAbsentNodeNeverFillsTheDisk(t *testing.T) {
 	for name, limitBytes := range map[string]int64{"with a size limit": 256 << 10, "without one": 0} {
 		small := func(c *cluster) {
 			c.options.Retention.Age, c.options.Retention.Bytes = time.Second, limitBytes
-			c.options.Watermark, c.options.Verify = 90, false
+			c.options.Watermark, c.options.Internal.Verify = 90, false
 			for _, x := range c.nodes {
 				x.disk.SetSpace(1200 << 10)
 			}
@@ -178,7 +178,7 @@ func TestNodesThatAreAllInDoubtElectTheNewest(t *testing.T) {
 }
 
 func TestAnyMajorityRecoversFromTornWrites(t *testing.T) {
-	tell(t, func(c *cluster) { c.options.Verify = false }, func(t *testing.T, s *story) {
+	tell(t, func(c *cluster) { c.options.Internal.Verify = false }, func(t *testing.T, s *story) {
 		for round := 0; strings.Count(s.logged(), "truncated a torn tail") < 5; round++ {
 			if round == 100 {
 				t.Fatal("power losses tear no writes")
@@ -201,7 +201,7 @@ func TestAnyMajorityRecoversFromTornWrites(t *testing.T) {
 func TestNodeThatIsOnlyBehindKeepsItsVote(t *testing.T) {
 	t.Parallel()
 	for name, leaderDies := range map[string]bool{"with a leader": false, "and restores the majority": true} {
-		small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Verify = 256<<10, false }
+		small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Internal.Verify = 256<<10, false }
 		t.Run(name, func(t *testing.T) {
 			tell(t, small, func(t *testing.T, s *story) {
 				behind, other := s.others(s.first)[0], s.others(s.first)[1]
@@ -227,7 +227,7 @@ func TestNodeThatIsOnlyBehindKeepsItsVote(t *testing.T) {
 }
 
 func TestInterruptedCopyKeepsNoIncompleteSegment(t *testing.T) {
-	tell(t, func(c *cluster) { c.options.Verify, c.options.SnapshotBytes = false, 64<<20 }, func(t *testing.T, s *story) {
+	tell(t, func(c *cluster) { c.options.Internal.Verify, c.options.SnapshotBytes = false, 64<<20 }, func(t *testing.T, s *story) {
 		x := s.others(s.first)[0]
 		s.fill(200)
 		x.wipe()
@@ -254,7 +254,7 @@ func TestInterruptedCopyKeepsNoIncompleteSegment(t *testing.T) {
 // A node can be elected right after its copy, and must then not deliver delayed messages early.
 func TestCopyTellsTheClustersTime(t *testing.T) {
 	t.Parallel()
-	small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Verify = 256<<10, false }
+	small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Internal.Verify = 256<<10, false }
 	tell(t, small, func(t *testing.T, s *story) {
 		x := s.others(s.first)[0]
 		x.kill()
@@ -277,7 +277,7 @@ func TestCopyTellsTheClustersTime(t *testing.T) {
 // The last entry of a log names a commit index that may precede the record that allowed the last deletion.
 func TestCopyFromARestartedNodeHasTheLogThatItsStateNeeds(t *testing.T) {
 	t.Parallel()
-	small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Verify = 256<<10, false }
+	small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Internal.Verify = 256<<10, false }
 	tell(t, small, func(t *testing.T, s *story) {
 		behind, other := s.others(s.first)[0], s.others(s.first)[1]
 		behind.kill()
@@ -303,7 +303,7 @@ func TestCopyFromARestartedNodeHasTheLogThatItsStateNeeds(t *testing.T) {
 
 func TestPowerFailsAtEachStepOfCatchingUp(t *testing.T) {
 	t.Parallel()
-	small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Verify = 256<<10, false }
+	small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Internal.Verify = 256<<10, false }
 	tell(t, small, func(t *testing.T, s *story) {
 		x := s.others(s.first)[0]
 		s.fill(100)
@@ -356,7 +356,7 @@ func TestFailedReadAtAStartChangesNothing(t *testing.T) {
 }
 
 func failEachReadOfAStart(t *testing.T, errno syscall.Errno) {
-	tell(t, func(c *cluster) { c.options.Retention.Age, c.options.Verify = time.Second, false }, func(t *testing.T, s *story) {
+	tell(t, func(c *cluster) { c.options.Retention.Age, c.options.Internal.Verify = time.Second, false }, func(t *testing.T, s *story) {
 		s.overfill()
 		s.send("confirmed")
 		// The end of this log is never committed.
@@ -464,7 +464,7 @@ func TestSlowDisksElectALeaderThatStays(t *testing.T) {
 }
 
 func TestNodeIsReadyOnlyWhenItHasCaughtUp(t *testing.T) {
-	tell(t, func(c *cluster) { c.options.Verify = false }, func(t *testing.T, s *story) {
+	tell(t, func(c *cluster) { c.options.Internal.Verify = false }, func(t *testing.T, s *story) {
 		x := s.others(s.first)[0]
 		x.kill()
 		s.fill(200)

@@ -100,8 +100,8 @@ func New(o Options) (*Replica, error) {
 	}
 	b.SegmentBytes = cmp.Or(b.SegmentBytes, mmaplog.DefaultSegmentBytes)
 	b.Logger = cmp.Or(b.Logger, slog.New(slog.DiscardHandler))
-	if b.FS == nil {
-		b.FS = mmaplog.OS
+	if b.Internal.FS == nil {
+		b.Internal.FS = mmaplog.OS
 	}
 	dir, err := openDirectory(&o)
 	if err != nil {
@@ -334,7 +334,7 @@ func (r *Replica) open(ctx context.Context) (n *instance, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	o := r.o.Broker
-	o.Quorum = n
+	o.Internal.Quorum = n
 	if n.engine, err = broker.Open(o); err != nil {
 		return n, err
 	}

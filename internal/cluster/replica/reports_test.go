@@ -109,7 +109,7 @@ func TestNodeInDoubtThatWaitsForAnEmptiedOneNamesBoth(t *testing.T) {
 
 func TestReplacementOfOneNodeRaisesNoAlarm(t *testing.T) {
 	t.Parallel()
-	small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Verify = 256<<10, false }
+	small := func(c *cluster) { c.options.Retention.HardBytes, c.options.Internal.Verify = 256<<10, false }
 	tell(t, small, func(t *testing.T, s *story) {
 		_, err := s.producer.Send(s.ctx, &client.Message{Topic: topic, Delay: time.Hour})
 		must(t, err)

@@ -243,7 +243,7 @@ func TestLargePopsDrainWhatSinglePopsCannot(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			tell(t, func(c *cluster) {
 				withWatermark(retentionBytes)(c)
-				c.options.Verify, c.options.SegmentBytes, c.options.SnapshotBytes = false, 256<<10, 1<<20
+				c.options.Internal.Verify, c.options.SegmentBytes, c.options.SnapshotBytes = false, 256<<10, 1<<20
 				for _, x := range c.nodes {
 					x.disk.SetSpace(3 << 20)
 				}
@@ -300,7 +300,7 @@ func withSmallDisks(segments, retentionBytes int64) func(*cluster) {
 	const segmentBytes = 512 << 10
 	return func(c *cluster) {
 		withWatermark(retentionBytes)(c)
-		c.options.Verify, c.options.SegmentBytes, c.options.SnapshotBytes = false, segmentBytes, 8*segmentBytes
+		c.options.Internal.Verify, c.options.SegmentBytes, c.options.SnapshotBytes = false, segmentBytes, 8*segmentBytes
 		for _, x := range c.nodes {
 			x.disk.SetSpace(segments * segmentBytes)
 		}

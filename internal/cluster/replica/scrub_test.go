@@ -17,7 +17,7 @@ import (
 )
 
 // rareSnapshots keeps regular snapshots from replacing a damaged one.
-func rareSnapshots(c *cluster) { c.options.SnapshotBytes, c.options.Verify = 1<<30, false }
+func rareSnapshots(c *cluster) { c.options.SnapshotBytes, c.options.Internal.Verify = 1<<30, false }
 
 // takeSnapshot has a node take a snapshot, and returns its path.
 func (x *node) takeSnapshot() string {
@@ -56,7 +56,7 @@ func TestCopyAvoidsADamagedSnapshotAndItsSourceReplacesIt(t *testing.T) {
 // runAlone runs a single broker on a node's disk while do runs.
 func (s *story) runAlone(x *node, do func()) {
 	o := s.options
-	o.Dir, o.FS = x.dir, sickDisk{x.disk, x}
+	o.Dir, o.Internal.FS = x.dir, sickDisk{x.disk, x}
 	e, err := broker.Open(o)
 	must(s.t, err)
 	x.locked(func() { x.engine, x.server = e, brokertest.New(e) })

@@ -85,7 +85,7 @@ func TestNodeThatWorksAgainSoonReplacesItsSuccessor(t *testing.T) {
 // No retry can find this fault, so the nodes must learn from their relapses.
 func TestLeadComesToRestIfEachNodeFailsOnlyAsTheLeader(t *testing.T) {
 	t.Parallel()
-	tell(t, func(c *cluster) { c.options.Verify = false }, func(t *testing.T, s *story) {
+	tell(t, func(c *cluster) { c.options.Internal.Verify = false }, func(t *testing.T, s *story) {
 		s.forgetIndexes()
 		changesIn := func(length time.Duration) int64 {
 			before := s.terms.Load()

@@ -176,7 +176,7 @@ func TestJobsWithoutAGroupAreKeptDuringAnUpgrade(t *testing.T) {
 	t.Parallel()
 	prepare := func(c *cluster) {
 		inUpgrade(c)
-		c.options.Retention.Age, c.options.Verify = time.Second, false
+		c.options.Retention.Age, c.options.Internal.Verify = time.Second, false
 	}
 	tell(t, prepare, func(t *testing.T, s *story) {
 		s.leadWith(s.nodes[0])

@@ -94,7 +94,7 @@ func (d smallDisk) Space(string) (free, total int64, _ error) {
 func TestAbsentStandbyFillsNoDisk(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		const diskBytes = 8 << 20
-		source := newSite(t, func(o *broker.Options) { o.FS, o.Watermark = smallDisk{mmaplog.OS, o.Dir, diskBytes}, 90 })
+		source := newSite(t, func(o *broker.Options) { o.Internal.FS, o.Watermark = smallDisk{mmaplog.OS, o.Dir, diskBytes}, 90 })
 		newStandby(source).stop()
 		for source.engine.Log().Appended() < diskBytes {
 			source.sendAndPurge()
@@ -113,7 +113,7 @@ func TestBurstAfterAPurgeIsNotRefusedForAnAbsentStandby(t *testing.T) {
 			simulate(t, func(t *testing.T) {
 				const diskBytes = 8 << 20
 				source := newSite(t, func(o *broker.Options) {
-					o.FS, o.Watermark, o.SnapshotBytes = smallDisk{mmaplog.OS, o.Dir, diskBytes}, 90, 1<<30
+					o.Internal.FS, o.Watermark, o.SnapshotBytes = smallDisk{mmaplog.OS, o.Dir, diskBytes}, 90, 1<<30
 				})
 				if hasStandby {
 					newStandby(source).stop()

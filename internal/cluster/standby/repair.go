@@ -163,7 +163,7 @@ func (f *follower) repairSegment(base uint64) error {
 // open opens the engine. If damage prevents that, it waits for the source and replaces the damaged files.
 func (s *Standby) open(ctx context.Context, q *alone) (*broker.Engine, error) {
 	o := s.Engine
-	o.Quorum = q
+	o.Internal.Quorum = q
 	for replaced := map[string]bool{}; ; {
 		engine, failure := broker.Open(o)
 		if _, locked := errors.AsType[*mmaplog.LockedError](failure); failure == nil || locked {

@@ -344,7 +344,7 @@ func (d *fillingDisk) OpenFile(name string, flag int, perm os.FileMode) (mmaplog
 func TestFullDiskStopsOnlyTheStandby(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		source, disk := newSite(t), &fillingDisk{FS: mmaplog.OS}
-		r := startStandby(source, testdir.New(t), func(o *broker.Options) { o.FS = disk })
+		r := startStandby(source, testdir.New(t), func(o *broker.Options) { o.Internal.FS = disk })
 		r.catchUp()
 		disk.full.Store(true)
 		source.send(300)

@@ -58,7 +58,7 @@ func (d Directory) add(t *testing.T, name string, r io.Reader, size int64) {
 	d[path.Clean(name)] = newFile(b)
 }
 
-// usesFS reports whether a broker reaches a file through broker.Options.FS.
+// usesFS reports whether a broker reaches a file through enginehook.Options.FS.
 func usesFS(name string) bool {
 	first, _, _ := strings.Cut(name, "/")
 	return slices.Contains([]string{"log", "snapshots", "delay", "raft", "reserve", "io"}, first)

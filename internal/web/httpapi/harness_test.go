@@ -25,6 +25,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/internal/system/enginehook"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/internal/testing/testbubble"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
@@ -93,16 +94,19 @@ func simulate(t *testing.T, test func(*testing.T, *world), adjust ...func(*Optio
 		w := &world{t: t, dir: testdir.New(t), listener: newPipeListener()}
 		options := broker.Options{
 			Dir: w.dir, IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, Clock: brokertest.NewClock(), Logger: quiet,
-			SegmentBytes: 8 << 20, RingBytes: 16 << 20, FS: worldFS{mmaplog.OS, w},
-			IndexRead: func(f *os.File, b []byte, off int64) (int, error) {
-				for w.badIndex.Load() && len(b) >= consumequeue.BlockBytes { // delays the repair
-					time.Sleep(time.Second)
-				}
-				n, err := f.ReadAt(b, off)
-				if w.badIndex.Load() {
-					b[0] ^= 1
-				}
-				return n, err
+			SegmentBytes: 8 << 20, RingBytes: 16 << 20,
+			Internal: enginehook.Options{
+				FS: worldFS{mmaplog.OS, w},
+				IndexRead: func(f *os.File, b []byte, off int64) (int, error) {
+					for w.badIndex.Load() && len(b) >= consumequeue.BlockBytes { // delays the repair
+						time.Sleep(time.Second)
+					}
+					n, err := f.ReadAt(b, off)
+					if w.badIndex.Load() {
+						b[0] ^= 1
+					}
+					return n, err
+				},
 			},
 		}
 		var engine *broker.Engine

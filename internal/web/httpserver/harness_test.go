@@ -13,6 +13,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/enginehook"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/netserver"
 	"github.com/leasemq/leasemq/protocol"
@@ -55,9 +56,11 @@ func startEngine(t *testing.T) (*broker.Engine, *client.Client) {
 	var server *netserver.Server
 	e, err := broker.Open(broker.Options{
 		Dir: t.TempDir(), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncInterval, SegmentBytes: 4 << 20, Watermark: 100,
-		FrontStats: func() []protocol.Stat {
-			return append(server.Stats().Named(), // as cmd/leasemq does
-				protocol.Stat{Name: "tls_certificate_expires", Value: 1})
+		Internal: enginehook.Options{
+			FrontStats: func() []protocol.Stat {
+				return append(server.Stats().Named(), // as cmd/leasemq does
+					protocol.Stat{Name: "tls_certificate_expires", Value: 1})
+			},
 		},
 	})
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/enginehook"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/mmaplog"
 )
@@ -48,8 +49,9 @@ func TestASingleBrokerIsNotReadyWhileItsFlushHangs(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			disk, quiet := &hangingFS{FS: mmaplog.OS}, slog.New(slog.DiscardHandler)
 			e, err := broker.Open(broker.Options{
-				Dir: testdir.New(t), FS: disk, IO: mmaplog.IOStaged, Fsync: policy, SegmentBytes: 4 << 20, Watermark: 100,
+				Dir: testdir.New(t), IO: mmaplog.IOStaged, Fsync: policy, SegmentBytes: 4 << 20, Watermark: 100,
 				Clock: brokertest.NewClock(), Logger: quiet,
+				Internal: enginehook.Options{FS: disk},
 			})
 			if err != nil {
 				t.Fatal(err)

@@ -18,6 +18,7 @@ import (
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/admin"
+	"github.com/leasemq/leasemq/internal/system/enginehook"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/work/attempt"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -49,8 +50,9 @@ func simulate(t *testing.T, test func(*rig), options ...func(*broker.Options)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := &rig{T: t, ctx: t.Context(), tasks: map[string]func(*job) error{}, calls: map[string]int{}, options: broker.Options{
-			Dir: testdir.New(t), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, Clock: brokertest.NewClock(), Verify: true,
+			Dir: testdir.New(t), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, Clock: brokertest.NewClock(),
 			SegmentBytes: 1 << 20, Logger: slog.New(slog.DiscardHandler),
+			Internal: enginehook.Options{Verify: true},
 		}}
 		for _, o := range options {
 			o(&r.options)

@@ -11,10 +11,10 @@ import (
 
 func TestClusterPage(t *testing.T) {
 	s := serve(t, t.TempDir(), "", func(o *broker.Options) {
-		o.FrontStats = func() []protocol.Stat {
+		o.Internal.FrontStats = func() []protocol.Stat {
 			return []protocol.Stat{{Name: "cluster_voters", Value: 3}, {Name: "cluster_unreachable", Value: 1}}
 		}
-		o.Members = func() protocol.ListMembersAnswer {
+		o.Internal.Members = func() protocol.ListMembersAnswer {
 			return protocol.ListMembersAnswer{LeaderChanges: 2, CommitUs: 1800, Members: []protocol.Member{
 				{Name: "a", Role: protocol.RoleLeader, Position: 8192},
 				{Name: "b", Role: protocol.RoleFollower, Position: 6144, LagBytes: 2048, LagMs: 40, SkewMs: -2000},

@@ -24,7 +24,7 @@ func (c *steppedClock) Wall() time.Time { return time.Unix(1_800_000_000, c.ns.L
 func startSampled(t *testing.T) (w *consoletest.Work, sample func()) {
 	t.Helper()
 	clock := new(steppedClock)
-	s := serve(t, t.TempDir(), "", func(o *broker.Options) { o.Manual, o.Clock = true, clock })
+	s := serve(t, t.TempDir(), "", func(o *broker.Options) { o.Internal.Manual, o.Clock = true, clock })
 	c, err := s.Dial(t.Context(), "test", "", client.NoLogin)
 	if err != nil {
 		t.Fatal(err)

@@ -1,6 +1,6 @@
-// Package conn defines the interfaces between the network server and the code that answers requests, so that neither
-// depends on the other.
-package conn
+// Package netconn defines the interfaces between the network server and the code that answers requests, so that
+// neither depends on the other.
+package netconn
 
 import (
 	"crypto/tls"
