@@ -15,7 +15,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/cluster/standby"
 )
 
@@ -200,14 +199,6 @@ func (a *app) confirmMove(ctx context.Context, s *standby.Stopped, via standby.R
 func (a *app) checkStillMoved(ctx context.Context, s *standby.Stopped, via standby.Route) (complete bool, err error) {
 	if err := a.confirmMove(ctx, s, via, false); err != standby.ErrUnconfirmed {
 		return err == nil, err
-	}
-	asking, cancel := context.WithTimeout(ctx, time.Second) // a source that answers at all has just done so
-	defer cancel()
-	if c, err := client.Dial(asking, string(a.addr), a.clientOptions(via.TLS, a.clientInfo())); err == nil {
-		defer c.Close()
-		if s.SourceHasResumed(asking, c) {
-			return false, standby.ErrResumed
-		}
 	}
 	return false, context.Cause(ctx)
 }

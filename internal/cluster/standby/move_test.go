@@ -111,12 +111,6 @@ func TestMoveIsCalledOffOnlyWithTheStandbysConsent(t *testing.T) {
 		must(t, Move(t.Context(), source.Client, protocol.MoveRequest{Cancel: true, Force: true}))
 		source.send(1)
 		wantJobs(t, source, 1)
-		stopped, err := OpenStopped(r.dir)
-		must(t, err)
-		defer stopped.Close()
-		if !stopped.SourceHasResumed(t.Context(), source.Client) {
-			t.Error("a promotion would miss the forced cancellation")
-		}
 	})
 }
 

@@ -15,7 +15,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/backup"
 	"github.com/leasemq/leasemq/internal/state/sites"
 	"github.com/leasemq/leasemq/internal/storage/journal"
@@ -128,14 +127,6 @@ func (s *Stopped) ConfirmMove(ctx context.Context, via Route, addrs []string, cl
 		}
 	}
 	return ErrUnconfirmed
-}
-
-// SourceHasResumed reports whether the broker behind c is the source of a move that was called off by force. It
-// serves for sources that cannot answer ConfirmMove.
-func (s *Stopped) SourceHasResumed(ctx context.Context, c *client.Client) bool {
-	a := new(protocol.FollowLogAnswer)
-	err := roundTrip(ctx, c, protocol.OpFollowLog, &protocol.FollowLogRequest{}, a)
-	return err == nil && a.Identity == s.Identity && a.Final != s.Final
 }
 
 // Promotion says how the promoted broker relates to its source.

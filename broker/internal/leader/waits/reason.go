@@ -47,4 +47,4 @@ func reasonOfDeath(attempts []codec.Attempt) string {
 }
 
 // unrecordedLoss is the reason for a discarded result if the log could not take a record of it.
-const unrecordedLoss = "the broker had no disk space for results, or its log was being upgraded"
+const unrecordedLoss = "the broker had no disk space for results"
