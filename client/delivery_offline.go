@@ -101,7 +101,7 @@ func offlineLink() *link {
 
 func deliverOffline(payload []byte, group string, earlier []Attempt, steps offlineSteps) *Delivery {
 	d := &Delivery{offline: &offlineLease{group: group, earlier: earlier, steps: steps}}
-	d.stepSupport = clienthook.StepSupport{Admitted: true, HasRecovery: true}
+	d.stepSupport = clienthook.StepSupport{Admitted: true}
 	var v codec.View
 	d.err = v.Parse(payload)
 	d.contents.set(payload, &v)

@@ -7,6 +7,8 @@
 // By default the wrappers use the global providers and the global propagator, even if those are set later. No context
 // is propagated until a propagator is set with otel.SetTextMapPropagator.
 //
+// This module needs the client of its own release, so upgrade both together.
+//
 // # Spans
 //
 // The span "send orders" begins with a call of Send, SendAsync or SendBatch, and ends with the broker's answer. A batch

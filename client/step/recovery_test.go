@@ -13,10 +13,8 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/admin"
-	"github.com/leasemq/leasemq/client/clienttest"
 	"github.com/leasemq/leasemq/client/step"
 	"github.com/leasemq/leasemq/client/task"
-	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 )
 
@@ -380,14 +378,4 @@ func TestARejectionAfterAHandledTimeOutNamesTheWait(t *testing.T) {
 			w.retry(job)
 		}
 	})
-}
-
-func TestTryPostponesItsJobIfTheBrokerCannotSaveAFailure(t *testing.T) {
-	h := step.Handler(func(ctx context.Context, d *client.Delivery) error {
-		clienthook.Of(d).StepSupport().HasRecovery = false
-		return errorOf(step.Try(ctx, "a", func(context.Context) (int, error) { t.Error("the function has run"); return 0, nil }))
-	})
-	if r := clienttest.Run(t, h, &client.Message{}); r.Outcome != client.OutcomePostponed {
-		t.Errorf("the job is %s: %v", r.Outcome, r.Err)
-	}
 }

@@ -174,7 +174,7 @@ func checkTries(a *attempt.Call, name string, tries *settings) error {
 	case n != nil && (*n < 0 || *n > declare.MaxRetries):
 		return a.Reject("step %q has %d retries, but must have 0 to %d", name, *n, declare.MaxRetries)
 	}
-	return a.RequireRecovery(name)
+	return nil
 }
 
 func runAndSave[T any](ctx context.Context, a *attempt.Call, name string, f func(context.Context) (T, error), tries *settings) (text []byte, err error) {

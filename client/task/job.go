@@ -107,19 +107,12 @@ func (j *Job[R]) waitInto(ctx context.Context, result *R) error {
 // Cancel cancels the job in the task's group. A job that has not started never runs, and the context of a running function
 // is cancelled. A delayed job is cancelled for all groups.
 //
-// Errors: errors.ErrUnsupported if the job's Sender lacks the method CancelJob of a *client.Producer; those of
-// client.Client.CancelJob.
+// Errors: those of client.Client.CancelJob.
 func (j *Job[R]) Cancel(ctx context.Context) error {
-	c, ok := j.sender.(interface {
-		CancelJob(context.Context, client.JobRef) ([]client.CancelledJob, error)
-	})
-	if !ok {
-		return j.task.wrap(fmt.Errorf("%T has no method CancelJob: %w", j.sender, errors.ErrUnsupported))
-	}
-	_, err := c.CancelJob(ctx, j.refInGroup())
+	_, err := j.sender.CancelJob(ctx, j.refInGroup())
 	// A delayed job belongs to no group yet, so it can be cancelled even before the first worker has started.
 	if errors.Is(err, client.ErrInvalid) || errors.Is(err, client.ErrGroupNotFound) && j.isDelayed(ctx) {
-		_, err = c.CancelJob(ctx, j.Ref())
+		_, err = j.sender.CancelJob(ctx, j.Ref())
 	}
 	if err != nil {
 		return j.task.wrap(fmt.Errorf("cancel: %w", err))
@@ -127,30 +120,18 @@ func (j *Job[R]) Cancel(ctx context.Context) error {
 	return nil
 }
 
-type inspector interface {
-	InspectJob(context.Context, client.JobRef) (client.JobView, error)
-}
-
 // isDelayed reports whether the job is still delayed. If the user may not look at it, the answer is whether it was sent so.
 func (j *Job[R]) isDelayed(ctx context.Context) bool {
-	if c, ok := j.sender.(inspector); ok {
-		if job, err := c.InspectJob(ctx, j.Ref()); err == nil {
-			return job.State == "delayed"
-		}
+	if job, err := j.sender.InspectJob(ctx, j.Ref()); err == nil {
+		return job.State == "delayed"
 	}
 	return j.handle != 0
-}
-
-// Signaler is a Sender that can also send signals. A *client.Producer, a producer of otelleasemq and a tasktest.Queue are
-// Signalers.
-type Signaler interface {
-	Signal(ctx context.Context, job client.JobRef, name string, value []byte) (duplicate bool, err error)
 }
 
 // Signal stores value as JSON for the job's step.Wait or step.Receive with the same name. The job need not have reached that
 // step. The first signal with a name wins, and repeating it is harmless.
 //
-// Errors: client.ErrSignalDiffers if the job keeps an earlier signal with another value; errors.ErrUnsupported if the job's Sender is not a Signaler; those of client.Client.Signal.
+// Errors: client.ErrSignalDiffers if the job keeps an earlier signal with another value; those of client.Client.Signal.
 func (j *Job[R]) Signal(ctx context.Context, name string, value any) error {
 	return j.SignalWithKey(ctx, name, "", value)
 }
@@ -158,23 +139,11 @@ func (j *Job[R]) Signal(ctx context.Context, name string, value any) error {
 // SignalWithKey is like Signal, but the job keeps one signal for each name and key. step.Receive returns them in the order of
 // their arrival. A key has at most 255 bytes.
 //
-// Errors: errors.ErrUnsupported if the job's Sender lacks the method SignalWithKey of a *client.Producer; those of that method.
+// Errors: those of client.Client.SignalWithKey.
 func (j *Job[R]) SignalWithKey(ctx context.Context, name, key string, value any) error {
-	plain, isSignaler := j.sender.(Signaler)
-	keyed, hasKeys := j.sender.(interface {
-		SignalWithKey(ctx context.Context, job client.JobRef, name, key string, value []byte) (bool, error)
-	})
 	text, err := taskjson.Encode(&value, "value")
-	switch {
-	case !isSignaler:
-		err = fmt.Errorf("%T cannot send signals, because it is not a task.Signaler: %w", j.sender, errors.ErrUnsupported)
-	case err != nil:
-	case key == "":
-		_, err = plain.Signal(ctx, j.refInGroup(), name, text)
-	case hasKeys:
-		_, err = keyed.SignalWithKey(ctx, j.refInGroup(), name, key, text)
-	default:
-		err = fmt.Errorf("%T has no method SignalWithKey: %w", j.sender, errors.ErrUnsupported)
+	if err == nil {
+		_, err = j.sender.SignalWithKey(ctx, j.refInGroup(), name, key, text)
 	}
 	if err != nil {
 		return j.task.wrap(fmt.Errorf("signal %q: %w", name, err))
@@ -185,15 +154,9 @@ func (j *Job[R]) SignalWithKey(ctx context.Context, name, key string, value any)
 // Steps returns the steps, children and signals of the job in the order in which they were stored, with their values as
 // JSON. They stay readable for up to 24 hours after the job has finished.
 //
-// Errors: errors.ErrUnsupported if the job's Sender lacks the method StepsOfJob of a *client.Producer; those of that method.
+// Errors: those of client.Client.ListSteps.
 func (j *Job[R]) Steps(ctx context.Context) ([]client.Step, error) {
-	s, ok := j.sender.(interface {
-		StepsOfJob(context.Context, client.JobRef) (client.JobSteps, error)
-	})
-	if !ok {
-		return nil, j.task.wrap(fmt.Errorf("%T has no method StepsOfJob: %w", j.sender, errors.ErrUnsupported))
-	}
-	list, err := s.StepsOfJob(ctx, j.refInGroup())
+	list, err := j.sender.StepsOfJob(ctx, j.refInGroup())
 	if err != nil {
 		return nil, j.task.wrap(err)
 	}
@@ -212,17 +175,13 @@ const holdupWithin = 100 * time.Millisecond
 
 // withHoldup adds what keeps the job from starting to the error of a wait that has timed out.
 func (j *Job[R]) withHoldup(ctx context.Context, timedOut error) error {
-	c, ok := j.sender.(inspector)
-	if !ok {
-		return timedOut
-	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), holdupWithin)
 	defer cancel()
 	ref := j.Ref()
 	ref.Group = j.topic
-	job, err := c.InspectJob(ctx, ref)
+	job, err := j.sender.InspectJob(ctx, ref)
 	if errors.Is(err, client.ErrGroupNotFound) {
-		job, err = c.InspectJob(ctx, j.Ref())
+		job, err = j.sender.InspectJob(ctx, j.Ref())
 	}
 	if job.State == string(client.JobSuspended) && job.Holdup == "" {
 		return fmt.Errorf("%w: the job is suspended in step %q", timedOut, job.Progress)

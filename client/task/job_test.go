@@ -256,13 +256,13 @@ func TestASecondSignalFailsOnlyIfItsValueDiffers(t *testing.T) {
 		for range 2 {
 			check(t, job.Signal(t.Context(), "approved", true))
 		}
-		_, err := s.(task.Signaler).Signal(t.Context(), job.Ref(), "order", []byte(`{"b": 2.0, "a": "\u00e9"}`))
+		_, err := s.SignalWithKey(t.Context(), job.Ref(), "order", "", []byte(`{"b": 2.0, "a": "\u00e9"}`))
 		check(t, err)
 		check(t, job.Signal(t.Context(), "order", map[string]any{"a": "é", "b": 2}))
 		if err := job.Signal(t.Context(), "approved", false); !errors.Is(err, client.ErrSignalDiffers) {
 			t.Errorf("another value gives %v", err)
 		}
-		if duplicate, err := s.(task.Signaler).Signal(t.Context(), job.Ref(), "approved", []byte("false")); !duplicate || !errors.Is(err, client.ErrSignalDiffers) {
+		if duplicate, err := s.SignalWithKey(t.Context(), job.Ref(), "approved", "", []byte("false")); !duplicate || !errors.Is(err, client.ErrSignalDiffers) {
 			t.Errorf("the call that reports duplicates gives %t, %v", duplicate, err)
 		}
 	}
@@ -325,5 +325,17 @@ func TestCancelJobFailsUnlessTheJobWillNotRun(t *testing.T) {
 		second := send(t, b.producer, add, pair{3, 4})
 		wantCancel(second, nil)
 		wantCancel(second, nil)
+	})
+}
+
+var _ task.Sender = (*client.ShardedProducer)(nil)
+
+func TestAJobOfAWrappedSenderCanBeCancelled(t *testing.T) {
+	withBothSenders(t, addingMux(), func(t *testing.T, s task.Sender) {
+		job := send(t, struct{ task.Sender }{s}, add, pair{1, 2}, task.Delay(time.Hour))
+		if view, err := s.InspectJob(t.Context(), job.Ref()); err != nil || view.State != "delayed" {
+			t.Errorf("the job is %q, with the error %v", view.State, err)
+		}
+		check(t, job.Cancel(t.Context()))
 	})
 }

@@ -53,12 +53,16 @@ func checkName(name string) error {
 // Name returns the task's name, which is the tag of its messages.
 func (t *Task[A, R]) Name() string { return t.name }
 
-// Sender stores messages and waits for their jobs. A *client.Producer is a Sender, and so are a
+// Sender stores messages, and serves the methods of their Jobs. A *client.Producer is a Sender, and so are a
 // *client.ShardedProducer, a producer of otelleasemq and a tasktest.Queue.
-// Unless the topic exists, the producer needs client.ProducerOptions.Create.
+// Unless the topic exists, the producer needs client.ProducerOptions.Create. A wrapper can embed a Sender, and override Send.
 type Sender interface {
 	Send(context.Context, *client.Message) (client.SendResult, error)
 	Wait(context.Context, client.JobRef) (client.JobEnd, error)
+	InspectJob(context.Context, client.JobRef) (client.JobView, error)
+	CancelJob(context.Context, client.JobRef) ([]client.CancelledJob, error)
+	SignalWithKey(ctx context.Context, job client.JobRef, name, key string, value []byte) (duplicate bool, err error)
+	StepsOfJob(context.Context, client.JobRef) (client.JobSteps, error)
 }
 
 // Send stores a job that calls the task with args. The options override those of the declaration. If args cannot be

@@ -11,7 +11,6 @@ import (
 	"sync/atomic"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/work/attempt"
 )
 
@@ -251,8 +250,7 @@ func (c *child) handle(ctx context.Context, l *lease) error {
 	defer c.leases.add(l)()
 	fields := newJobLine(number, d, body)
 	if l.steps != nil {
-		fields.NextIsNew, fields.StepRecovery = l.steps.attempt.NextIsNew(), clienthook.Of(d).StepSupport().HasRecovery
-		fields.SavesHandled = fields.StepRecovery
+		fields.NextIsNew, fields.StepRecovery, fields.SavesHandled = l.steps.attempt.NextIsNew(), true, true
 		_, fields.AtGroupLimit = l.steps.attempt.Tries()
 	}
 	line := encodeLine(fields)

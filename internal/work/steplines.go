@@ -209,11 +209,6 @@ func beginRun(a *attempt.Attempt, l *stepLine, _ []attempt.Child, reply *stepRep
 	if l.Op != "begin" || l.Request == 0 { // the process has not waited for permission
 		begin = a.AnnounceRun
 	}
-	if l.SavesFailure {
-		if err := a.RequireRecovery(l.Name); err != nil {
-			return err
-		}
-	}
 	value, saved, err := begin(l.Name)
 	reply.Saved = saved
 	reply.Data, reply.DataBase64 = textOrBytes(value)

@@ -245,6 +245,17 @@ func (q *Queue) Wait(ctx context.Context, ref client.JobRef) (client.JobEnd, err
 	return client.JobEnd{}, ctx.Err()
 }
 
+// InspectJob is like client.Client.InspectJob, but reports only the job's id, topic, group, state and number of attempts.
+func (q *Queue) InspectJob(ctx context.Context, ref client.JobRef) (view client.JobView, err error) {
+	e, err := q.find(ref)
+	if err = cmp.Or(ctx.Err(), err); err != nil {
+		return view, err
+	}
+	job := q.snapshot(e)
+	view.ID, view.Topic, view.Group, view.State, view.Attempt = job.ID, e.stored.Topic, e.stored.Topic, job.State, len(job.Attempts)
+	return view, nil
+}
+
 // waiter is one call of Wait.
 type waiter struct {
 	*Queue

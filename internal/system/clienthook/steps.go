@@ -23,9 +23,7 @@ type StepChange[Message any] struct {
 type StepSupport struct {
 	// Admitted says that the broker admits steps for the job.
 	Admitted bool
-	// HasRecovery says that the broker can store failures of steps and waits for repeated signals.
-	HasRecovery bool
-	// NeedsRecovery says that the job has such steps, or was retried from a step, so code that does not know them must not
-	// run it.
+	// NeedsRecovery says that the job has a saved failure or a wait for a repeated signal, or was retried from a step. Code
+	// that does not know those must not run it.
 	NeedsRecovery bool
 }

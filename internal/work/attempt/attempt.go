@@ -107,16 +107,6 @@ func Begin(ctx context.Context, d *client.Delivery, decline func(why error) erro
 // ErrUndeclared is why a handler without steps must decline a job that has client.Delivery.HasSteps.
 var ErrUndeclared = errors.New("the job has saved steps, but this worker lacks its task, or has a version without steps")
 
-// RequireRecovery postpones the job unless the broker can store the failures of steps, and waits for repeated signals.
-func (a *Attempt) RequireRecovery(name string) error {
-	if clienthook.Of(a.d).StepSupport().HasRecovery {
-		return nil
-	}
-	err := fmt.Errorf("step %q has options that need an upgrade of the broker, or of a node of its cluster", name)
-	a.Warn("postponed a job that needs steps", "error", err)
-	return a.Stop(postponed(err))
-}
-
 // Warn calls Options.OnWarning.
 func (a *Attempt) Warn(message string, args ...any) {
 	if a.OnWarning != nil {

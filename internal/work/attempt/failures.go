@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/system/errtree"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
@@ -275,7 +274,7 @@ func (a *Attempt) conclude(outcome error, isStopped bool) error {
 	}
 	a.tryChange(changes)
 	switch {
-	case isStopped || !IsFailure(outcome) || !clienthook.Of(a.d).StepSupport().HasRecovery:
+	case isStopped || !IsFailure(outcome):
 	case cause.step == "", !cause.escaped && followers != nil:
 		if isDead && timeOut != "" { // the job has gone on, so only the operator can tell whether that is the cause
 			return &advisedError{outcome, fmt.Sprintf(keptTimeOutAdvice, outcome, clip(timeOut, maxNameBytes))}

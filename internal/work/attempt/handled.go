@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -62,7 +61,7 @@ func (c *Call) awaitIdleHandler(ran time.Duration) {
 
 // canSavePlainFailure reports whether a later step may save the try.
 func (a *Attempt) canSavePlainFailure(try *FailedTry) bool {
-	return !try.SavesFailure && !try.wasCancelled && a.ctx.Err() == nil && clienthook.Of(a.d).StepSupport().HasRecovery
+	return !try.SavesFailure && !try.wasCancelled && a.ctx.Err() == nil
 }
 
 // notePlainFailure needs a.mu.

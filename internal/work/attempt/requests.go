@@ -117,9 +117,9 @@ func lost(what string, s *client.Step) error {
 	return mistake("%s is lost: %s; %s", what, clip(string(s.Value), minReasonBytes), fromStepAdvice)
 }
 
-// tryChange applies changes that need clienthook.StepSupport.HasRecovery, and without which the job is still safe.
+// tryChange applies changes without which the job is still safe.
 func (a *Attempt) tryChange(changes []plumbing.StepChange) {
-	if len(changes) > 0 && clienthook.Of(a.d).StepSupport().HasRecovery {
+	if len(changes) > 0 {
 		ctx, release := a.requestContext()
 		defer release()
 		_, _, _ = clienthook.Of(a.d).ChangeSteps(ctx, changes)

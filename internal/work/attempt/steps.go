@@ -58,9 +58,6 @@ func (a *Attempt) Wait(name string, signal Signal) (value []byte, timedOut bool,
 	}
 	defer a.leave(name)
 	s, err := a.enter(name, protocol.StepWait, false)
-	if err == nil && (signal.KeepOpen || change.Key != "") {
-		err = a.RequireRecovery(name)
-	}
 	if err != nil {
 		return nil, false, err
 	}
