@@ -143,3 +143,32 @@ func TestUniqueRulesAreLimitedAndEndWithTheirTopic(t *testing.T) {
 		t.Errorf("%d rules are left", total)
 	}
 }
+
+func TestNoRuleOfATagShortensTheWindowOfAGeneratedKey(t *testing.T) {
+	const topicWindow = protocol.DefaultUniqueKeyMs * time.Millisecond
+	for _, rule := range []protocol.UniqueRule{
+		{Until: protocol.UniqueUntilEnded}, {Until: protocol.UniqueUntilStarted}, {ForMs: 1000}, {Until: protocol.UniqueUntilEnded, ForMs: 1000},
+	} {
+		u := newTimedRig(t, protocol.UniqueUntilWindow, 0, nil)
+		rule.Tag = "ship"
+		u.c.putUniqueRules("jobs", rule)
+		send := func(key, generated string) [16]byte {
+			mark := []codec.Property{{Name: codec.PropertyGeneratedKey, Value: generated}}
+			return u.c.send("jobs", codec.Message{Tag: "ship", UniqueKey: key, Properties: mark})[0].MessageID
+		}
+		row, own := send("token", "token"), send("own", "the token of another row")
+		s := u.bind("g")
+		for _, job := range u.c.pop(popRequest(s, "jobs", 2)).Rows {
+			u.c.ack(s, job.Receipt)
+		}
+		u.commit()
+		u.reopen()
+		u.advance(topicWindow - time.Minute)
+		if send("own", "the token of another row") == own {
+			t.Errorf("%+v: the job's own key is still taken", rule)
+		}
+		if send("token", "token") != row {
+			t.Errorf("%+v: the row has become a second job", rule)
+		}
+	}
+}

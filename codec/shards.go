@@ -49,8 +49,8 @@ func (r *Shards) Decode(b []byte) error {
 
 // These marks identify the keys that leasemq makes up. No sender routes by them, so every shard accepts them.
 const (
-	// PropertyGeneratedKey names a property that repeats the routing key of its message. The value ties it to that key, in
-	// case a handler passes the properties on.
+	// PropertyGeneratedKey names a property that repeats the routing key or the unique key of its message. The value ties
+	// it to that key, in case a handler passes the properties on.
 	PropertyGeneratedKey = "leasemq-generated-key"
 	// PropertyGatewayBorn names a property that the gateway adds to every message.
 	PropertyGatewayBorn = "leasemq-rmq-born"
@@ -71,20 +71,32 @@ func isRetryKey(key []byte) bool {
 	return err == nil
 }
 
+// HasGeneratedUniqueKey reports whether leasemq has made up the unique key, so that it can repeat its own send.
+func (v *View) HasGeneratedUniqueKey() bool {
+	return isRetryKey(v.UniqueKey) || bytes.Equal(v.property(PropertyGeneratedKey), v.UniqueKey) && len(v.UniqueKey) > 0
+}
+
 // FitsAnyShard reports whether a message is a retry, or whether leasemq has made up its routing key.
 func (v *View) FitsAnyShard(routingKey []byte) bool {
 	if isRetryKey(v.UniqueKey) || bytes.HasPrefix(v.OrderKey, []byte(GatewayQueuePrefix)) {
 		return true
 	}
+	if generated := v.property(PropertyGeneratedKey); generated != nil && bytes.Equal(generated, routingKey) {
+		return true
+	}
 	hasGatewayKey := len(v.OrderKey)+len(v.Key) == 0 && bytes.IndexByte(v.UniqueKey, '#') > 0
+	return hasGatewayKey && v.property(PropertyGatewayBorn) != nil
+}
+
+// property returns the value of a property, or nil if the message does not have it.
+func (v *View) property(name string) []byte {
 	for rest := v.properties; len(rest) > 0; {
 		nameEnd := 3 + int(rest[0])
 		end := nameEnd + int(binary.LittleEndian.Uint16(rest[1:]))
-		name, value := rest[3:nameEnd], rest[nameEnd:end]
-		if string(name) == PropertyGeneratedKey && bytes.Equal(value, routingKey) || string(name) == PropertyGatewayBorn && hasGatewayKey {
-			return true
+		if string(rest[3:nameEnd]) == name {
+			return rest[nameEnd:end]
 		}
 		rest = rest[end:]
 	}
-	return false
+	return nil
 }

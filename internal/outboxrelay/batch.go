@@ -15,6 +15,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/admin/messagefile"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/text/timetext"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -282,7 +283,20 @@ func decode(topic string, r row) (*client.Message, error) {
 	if m.UniqueKey = cmp.Or(m.UniqueKey, r.token); m.UniqueKey == "" {
 		return nil, errors.New("the token is empty; omit that column from the INSERT, or give each row a new UUID")
 	}
+	if m.UniqueKey == r.token {
+		markKeyAsGenerated(m)
+	}
 	return m, nil
+}
+
+// markKeyAsGenerated tells the broker that the unique key only identifies a row. No rule then frees the key early, and it
+// does not tie the message to a shard.
+func markKeyAsGenerated(m *client.Message) {
+	mark := client.Property{Name: codec.PropertyGeneratedKey, Value: m.UniqueKey}
+	m.Properties = slices.DeleteFunc(m.Properties, func(p client.Property) bool { return p.Name == mark.Name })
+	if plumbing.HasRoomFor(m, mark) {
+		m.Properties = append(m.Properties, mark)
+	}
 }
 
 // firstOfEachKey separates the jobs that follow no other job with their order key from the rest.
@@ -328,12 +342,8 @@ func (b *batch) sendRound(ctx context.Context, to *client.Producer, jobs []job) 
 				b.repeated++
 			}
 		case refused && refusal.RightShard != "":
-			if round[i].markToken() {
-				rest = append(rest, round[i])
-			} else {
-				b.reject(round[i].row, fmt.Errorf("%sthe key belongs to shard %s; restart the relay with all shards in --shards",
-					wrongShardPrefix, refusal.RightShard))
-			}
+			b.reject(round[i].row, fmt.Errorf("%sthe key belongs to shard %s; restart the relay with all shards in --shards",
+				wrongShardPrefix, refusal.RightShard))
 		case refused && protocol.Opcode(refusal.Op) == protocol.OpSend && !errors.Is(result.Err, client.ErrOutcomeUnknown) &&
 			(refusal.Status == client.StatusInvalid || refusal.Status == client.StatusTooLarge):
 			b.reject(round[i].row, refusal)

@@ -116,8 +116,8 @@ func (r *Relay) watchTopicRules(ctx context.Context, c *client.Client) {
 		}
 		for _, topic := range topics {
 			if unchecked[topic.Name] && rules[topic.ID].UniqueUntil != protocol.UniqueUntilWindow {
-				r.log.Warn("a topic frees unique keys early, so a row that is sent again can become a second job; "+
-					"set --unique-until window", "topic", topic.Name)
+				r.log.Warn("a topic frees unique keys early, so a row with its own unique key can become a second job "+
+					"if it is sent again; set --unique-until window", "topic", topic.Name)
 			}
 		}
 		for topic := range unchecked {

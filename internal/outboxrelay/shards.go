@@ -1,7 +1,6 @@
 package outboxrelay
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,7 +9,6 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -127,16 +125,4 @@ func (r *Relay) noteFailure(p *bypass, target int, err error) error {
 		r.unanswered.Store(true)
 	}
 	return err
-}
-
-// markToken reports whether j has been refused for a key that is only the row's token. If so, it marks the message so that
-// any shard accepts it.
-func (j job) markToken() bool {
-	m := j.message
-	mark := client.Property{Name: codec.PropertyGeneratedKey, Value: j.row.token}
-	if cmp.Or(m.OrderKey, m.Key) != "" || m.UniqueKey != j.row.token || slices.Contains(m.Properties, mark) {
-		return false
-	}
-	m.Properties = append(m.Properties, mark)
-	return true
 }

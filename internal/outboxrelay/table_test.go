@@ -69,6 +69,13 @@ func TestTheRelayDecodesWhatNewRowEncodes(t *testing.T) {
 	}
 }
 
+func TestAGeneratedKeyIsMarkedOnce(t *testing.T) {
+	m, err := decode("t", row{token: "new", message: []byte(`{"properties": {"leasemq-generated-key": "passed on"}}`)})
+	if want := []client.Property{{Name: "leasemq-generated-key", Value: "new"}}; err != nil || !reflect.DeepEqual(m.Properties, want) {
+		t.Errorf("the row is decoded as %#v, %v", m, err)
+	}
+}
+
 // An ORM may insert an empty text instead of the column's default. MySQL accepts that.
 func TestARowWithoutAnyUniqueKeyIsInvalid(t *testing.T) {
 	if m, err := decode("t", row{message: []byte(`{}`)}); err == nil {
@@ -83,7 +90,7 @@ func TestThePriorityOfAMessageOverridesThatOfItsTask(t *testing.T) {
 		t.Fatal(err)
 	}
 	m, err := decode("t", row{token: r.Token, message: []byte(r.Message)})
-	if err != nil || len(m.Properties) != 1 || m.Properties[0].Value != "high" || m.UniqueKey != r.Token {
+	if err != nil || len(m.Properties) != 2 || m.Properties[0].Value != "high" || m.UniqueKey != r.Token {
 		t.Errorf("%s is decoded as %#v, %v", r.Message, m, err)
 	}
 }

@@ -43,7 +43,9 @@ func sendingOf(payload []byte) Sending {
 	producer, sequence, key := codec.Deduplicating(payload)
 	s := Sending{Producer: producer, Sequence: sequence, Keyed: len(key) > 0}
 	if s.Keyed {
+		var v codec.View
 		s.Key, s.StartWithinMs = dedup.Hash(key), codec.StartWithin(payload)
+		s.IsKeyGenerated = v.Parse(payload) == nil && v.HasGeneratedUniqueKey()
 		s.TakesKey = true // a MESSAGE record does not say so, but proves that the leader has given it the key
 	}
 	return s
@@ -139,8 +141,12 @@ type Sending struct {
 	Key                dedup.KeyHash
 	Keyed              bool
 	TakesKey           bool  // the message gets its key even if another message holds it
+	IsKeyGenerated     bool  // see codec.View.HasGeneratedUniqueKey
 	StartWithinMs      int64 // codec.StartWithin of a message with a key
 }
+
+// generatedKeysFormat is the first format in which a generated key has at least the window of its topic.
+const generatedKeysFormat = 15
 
 // sent records in the deduplication table that the message s was stored at the given place.
 func (st *State) sent(topicSlot uint32, s *Sending, tagHash uint64, at dedup.Place, wallMs int64) {
@@ -151,6 +157,9 @@ func (st *State) sent(topicSlot uint32, s *Sending, tagHash uint64, at dedup.Pla
 		x := st.Topics.At(topicSlot)
 		if x.uniqueRules.all != 0 { // never true before format 14, which has no classes
 			forMs := cmp.Or(st.Topics.UniqueRuleOf(x, tagHash).ForMs, protocol.DefaultUniqueJobMs)
+			if s.IsKeyGenerated && st.Format() >= generatedKeysFormat {
+				forMs = max(forMs, x.UniqueKeyMs)
+			}
 			st.Stored.TakeKey(x.ID, s.Key, at, dedup.Window{Ms: int64(forMs), Classed: true}, wallMs)
 		} else if s.TakesKey || x.freesKeysEarly() { // the record proves that CheckKey found the key free
 			st.Stored.TakeKey(x.ID, s.Key, at, dedup.Window{Ms: int64(x.UniqueKeyMs)}, wallMs)

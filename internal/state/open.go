@@ -81,6 +81,17 @@ func (st *State) CheckKey(topicSlot uint32, key dedup.KeyHash, tagHash uint64, s
 	return KeyNew, dedup.Place{}
 }
 
+// CheckSend is CheckKey for the message s. A generated key only tells a repeated send, so it is taken for all of its window,
+// even if its job has started or ended.
+func (st *State) CheckSend(topicSlot uint32, s *Sending, tagHash uint64, stampMs int64, now func() Now) (v KeyVerdict, first dedup.Place) {
+	if s.IsKeyGenerated {
+		if verdict, first := st.Stored.CheckKey(st.Topics.At(topicSlot).ID, s.Key, stampMs); verdict == dedup.Duplicate {
+			return KeyTaken, first
+		}
+	}
+	return st.CheckKey(topicSlot, s.Key, tagHash, stampMs, now)
+}
+
 // TopicWithLiveKey returns a topic in which a send could now be a duplicate. It looks at every key that may be live.
 func (st *State) TopicWithLiveKey(stampMs int64, now Now) (topicSlot uint32, ok bool) {
 	for k := range st.Stored.MaybeLiveKeys(stampMs) {

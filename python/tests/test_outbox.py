@@ -9,7 +9,7 @@ import sys
 import uuid
 from contextlib import closing
 from dataclasses import replace
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import pytest
 from conftest import PATIENCE, stored
@@ -31,7 +31,7 @@ MESSAGES = [
     Message({"a": "é🚚\0\udc80"}, tag="t", key="\udcff", order_key="é", start_within="1h", priority="high"),
     Message(b"\xff\0", unique_key="own", properties={"a": "", "b": "\udcfe"}),
     Message("\x01" * ((1 << 20) + 1)),
-    Message("null", delay=datetime(2020, 1, 1, 1, 1, 1, 5000, tzinfo=timezone.utc)),
+    Message("null", delay=datetime(2020, 1, 1, 1, 1, 1, 5000, tzinfo=UTC)),
     Message(b"", delay=0.001),
 ]
 
@@ -60,7 +60,9 @@ def test_relay_sends_what_a_direct_send_would(database):
     with inline(app) as queue:
         keys = [outbox.add(database, message, topic="outbox") for message in MESSAGES]
         outbox.relay(database.cursor(), app)
-        app.send_batch("direct", [replace(m, unique_key=key) for m, key in zip(MESSAGES, keys, strict=True)])
+        for message, key in zip(MESSAGES, keys, strict=True):
+            generated = replace(message, unique_key=key, properties={"leasemq-generated-key": key})
+            app.send_batch("direct", [message if message.unique_key else generated])
         assert queue.sent("outbox") == queue.sent("direct") and keys[1] == "own"
 
 

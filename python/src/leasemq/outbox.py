@@ -18,7 +18,8 @@ import sys
 import uuid
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from datetime import datetime, timezone
+from dataclasses import replace
+from datetime import UTC, datetime
 from typing import Any, Literal, Protocol, TypedDict
 
 from ._errors import Refused
@@ -113,6 +114,8 @@ def _send_row(sender: Sender, token: str, topic: str, text: str) -> str:
         wire.encode_message(message := _decode(text, token))
     except (TypeError, ValueError, AttributeError) as error:
         return ascii(error)
+    if message.unique_key == token:
+        message = _with_generated_key(message)
     try:
         _only(sender._send(topic, [message]))
     except Refused as error:
@@ -168,7 +171,7 @@ def _encode(message: Message) -> str:
         else:
             fields.setdefault("properties", {})[pair[0].decode()] = pair[1].decode()
     if isinstance(message.delay, datetime):
-        fields["deliver_at"] = message.delay.astimezone(timezone.utc).isoformat()
+        fields["deliver_at"] = message.delay.astimezone(UTC).isoformat()
     elif message.delay:
         fields["delay"] = f"{delay_milliseconds('delay', message.delay)}ms"
     if message.start_within:
@@ -194,6 +197,16 @@ def _decode(text: str, token: str) -> Message:
         fields.setdefault("properties", {})["leasemq-priority"] = "normal"
     body = fields.pop("body", None)
     return Message(b"" if body is None else body, **fields | {"unique_key": fields.get("unique_key") or token})
+
+
+def _with_generated_key(message: Message) -> Message:
+    """Tells the broker that the unique key only identifies a row, so that no rule frees it early."""
+    marked = replace(message, properties={**(message.properties or {}), "leasemq-generated-key": message.unique_key})
+    try:
+        wire.encode_message(marked)
+    except ValueError:  # it has no room for another property
+        return message
+    return marked
 
 
 def _as_text(data: bytes) -> str | None:
