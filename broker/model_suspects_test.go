@@ -26,10 +26,17 @@ func (s *modelSub) hasReadySuspect() bool {
 	return false
 }
 
-// countLoss counts a session loss and reports whether it makes the message a dead letter.
+// countLoss counts a session loss and reports whether it makes the message a dead letter. Two losses make a suspect, and
+// only the losses of a suspect count after that.
 func (g *modelGroup) countLoss(e *modelEntry, alone bool) bool {
-	e.counts.losses++
-	return reachesLimit(e.counts.losses, g.rules.MaxSessionLosses) && (alone || g.rules.MaxSessionLosses <= 2)
+	counted := e.counts.losses + 1
+	if e.counts.losses < 2 || e.isSuspect() {
+		e.counts.losses++
+	}
+	if g.rules.MaxSessionLosses <= 2 {
+		return reachesLimit(counted, g.rules.MaxSessionLosses)
+	}
+	return alone && reachesLimit(counted-2, g.rules.MaxSessionLosses)
 }
 
 // isAbsent reports whether a session has missed two heartbeats.

@@ -107,21 +107,21 @@ var shutdowns = map[string]func(*mortal, protocol.PopAnswer){
 
 const shortLeaseMs = 2000
 
-// writeInterruptions leaves a ready job with 15 attempts and one session loss. Attempts 13 and 15 count a loss, and the
-// checkpoint of attempt 14 clears the first.
+// writeInterruptions leaves a ready job with 19 attempts. Attempt 18 counts a session loss, and the checkpoint of
+// attempt 19 clears it.
 func (r *rig) writeInterruptions(name string) {
 	c := r.greeted()
 	c.createGroup(name, protocol.GroupRules{MaxSessionLosses: 3})
 	c.sendBodies(name, "interrupted")
 	r.commit()
-	for attempt := 1; attempt <= 15; attempt++ {
+	for attempt := 1; attempt <= 19; attempt++ {
 		m := &mortal{conn: c, session: c.register(name, "w").Session}
 		p := m.pop(popRequest(m.session, name, 1))
-		if attempt == 14 {
+		if attempt == 19 {
 			m.save(p, "progress")
 		}
 		m.ok(protocol.OpHeartbeat, 0, &protocol.HeartbeatRequest{Session: m.session, Leaving: true}, nil)
-		if attempt < 15 {
+		if attempt < 19 {
 			m.change(m.session, protocol.ChangeEntry{Receipt: p.Rows[0].Receipt, Ordinal: 1, Cause: protocol.CausePostponed})
 		}
 		m.ok(protocol.OpUnregister, 0, &protocol.UnregisterRequest{Session: m.session}, nil)
@@ -146,30 +146,36 @@ func (r *rig) writeExcusedLoss(name string) {
 	r.commit()
 }
 
-func TestAJobThatStopsItsWorkersWaitsAndBecomesDeadAlone(t *testing.T) {
+// endWaits makes the retrying jobs of the group ready, as an operator can.
+func (f *fleet) endWaits() {
+	c := f.greeted()
+	if open := c.open(protocol.ListOpenRequest{Page: protocol.ListDeadRequest{Group: "g"}}); len(open.rows) > 0 {
+		c.ok(protocol.OpChangeOpen, 0, open.request(protocol.RetryNow), nil)
+		f.commit()
+	}
+}
+
+func TestAJobThatStopsItsWorkersBecomesDeadAlone(t *testing.T) {
 	for name, shutDown := range shutdowns {
 		t.Run(name, func(t *testing.T) {
 			f := newFleet(t, protocol.GroupRules{InvisibleMs: shortLeaseMs, MaxSessionLosses: 2}, "bad", "healthy")
 			attempts, isHealthyDone := 0, false
-			for m, p, waited := f.awaitJob(); len(p.Rows) > 0; m, p, waited = f.awaitJob() {
+			for m, p, _ := f.awaitJob(); len(p.Rows) > 0; m, p, _ = f.awaitJob() {
 				if len(p.Rows) == 1 && m.bodyOf(&p, 0) == "healthy" {
 					m.acksEach(m.session, receipts(&p))
 					isHealthyDone = true
 					continue
 				}
-				attempts++
-				if mayWait := attempts > 3; !mayWait && waited > 0 || mayWait && attempts < 14 && waited < 25*time.Second {
-					t.Fatalf("attempt %d has started after %v", attempts, waited)
-				}
-				if attempts > 20 {
+				if attempts++; attempts > 30 {
 					t.Fatal("the job does not become dead")
 				}
 				m.leave()
 				shutDown(m, p)
+				f.endWaits()
 			}
 			f.again(func(what string) {
-				if dead := f.dead(); len(dead) != 1 || !isHealthyDone || attempts != 15 || f.elapsed > 25*time.Minute {
-					t.Errorf("%s: after %d attempts in %v, these jobs are dead: %+v", what, attempts, f.elapsed, dead)
+				if dead := f.dead(); len(dead) != 1 || !isHealthyDone || attempts != 22 {
+					t.Errorf("%s: after %d attempts, these jobs are dead: %+v", what, attempts, dead)
 				}
 			})
 		})
@@ -212,7 +218,7 @@ func TestTheWaitOfAnInterruptedJobEndsBeforeItsStartDeadline(t *testing.T) {
 
 func TestShutdownsNeverBuryAJobThatMakesProgress(t *testing.T) {
 	f := newFleet(t, protocol.GroupRules{}, "job")
-	for attempt := range 16 {
+	for attempt := range 24 {
 		m, p, _ := f.awaitJob()
 		if len(p.Rows) != 1 || p.Rows[0].SessionLosses != 0 {
 			t.Fatalf("attempt %d has got %+v", attempt, p.Rows)
@@ -230,7 +236,7 @@ func TestOnlyANewCheckpointClearsTheLossesOfAJob(t *testing.T) {
 	}{
 		"each attempt advances":              {checkpoints: []string{"1", "2", "3", "4", "5"}},
 		"the first checkpoint comes late":    {checkpoints: []string{"", "", "1", "", "2"}},
-		"each attempt reaches the same data": {checkpoints: []string{"1", "1", "1", "1"}, isDead: true},
+		"each attempt reaches the same data": {checkpoints: []string{"1", "1", "1", "1", "1", "1"}, isDead: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFleet(t, protocol.GroupRules{BackOff: protocol.BackOffFixed, BackOffMinMs: 1000}, "job")

@@ -69,7 +69,7 @@ func TestOnlyTheJobThatKillsItsWorkerBecomesADeadLetter(t *testing.T) {
 			if len(dead) != 1 {
 				t.Fatalf("%d dead letters, want 1", len(dead))
 			}
-			if d := dead[0]; d.Offset != 3 || d.SessionLosses != 3 || d.Expiries != 0 ||
+			if d := dead[0]; d.Offset != 3 || d.SessionLosses != 5 || d.Expiries != 0 ||
 				d.End != protocol.AttemptLost || !strings.Contains(d.Error, "worker died") {
 				t.Errorf("dead letter: %+v", d)
 			}
@@ -274,6 +274,32 @@ func TestAFailureClearsTheSuspicion(t *testing.T) {
 	c.register("g", "a")
 	if dead := c.dead(protocol.ListDeadRequest{Group: "g"}); len(dead) != 0 {
 		t.Errorf("a third loss beside another job makes a dead letter: %+v", dead)
+	}
+}
+
+func TestOnlyLossesOfAttemptsThatRanAloneMakeAJobDead(t *testing.T) {
+	r := newRig(t, nil)
+	c, s := r.keyed(suspectRules())
+	c.sendBodies("jobs", "job")
+	r.makeSuspects("g")
+	crash := func() { s = c.register("g", "a").Session }
+	for range 3 { // the failure ends its isolation
+		c.failOnce(s, "jobs", "no route")
+		c.takes(s, 1, "job")
+		crash()
+	}
+	for aloneBefore := range 3 {
+		r.again(func(what string) {
+			if dead := r.dial().dead(protocol.ListDeadRequest{Group: "g"}); len(dead) != 0 {
+				t.Fatalf("%s: the job is dead after %d losses as a suspect: %+v", what, aloneBefore, dead)
+			}
+		})
+		c = r.dial()
+		c.takes(s, 1, "job")
+		crash()
+	}
+	if dead := c.dead(protocol.ListDeadRequest{Group: "g"}); len(dead) != 1 {
+		t.Error("the job is not dead after three losses as a suspect")
 	}
 }
 

@@ -220,7 +220,7 @@ func TestAWaveOfDeathsIsForgivenOnce(t *testing.T) {
 	for i, death := range []struct {
 		endsAtOnce bool
 		nextAfter  time.Duration
-	}{{true, 0}, {false, willGrace}, {true, 3 * time.Second}, {true, 0}} {
+	}{{true, 0}, {false, willGrace}, {true, 3 * time.Second}, {true, 3 * time.Second}, {true, 3 * time.Second}, {true, 0}} {
 		m := r.mortal(uint64(i + 1))
 		if len(m.pop(popRequest(m.session, "jobs", 1)).Rows) != 1 {
 			t.Fatalf("worker %d has not got the job", i)
@@ -239,7 +239,8 @@ func TestAWaveOfDeathsIsForgivenOnce(t *testing.T) {
 		history = append(history, a.Error)
 	}
 	const died = "its worker's process died"
-	r.want(history, died, died+" just after the previous worker, so this loss is not counted", died, died+" while running only this job")
+	const diedAlone = died + " while running only this job"
+	r.want(history, died, died+" just after the previous worker, so this loss is not counted", died, diedAlone, diedAlone, diedAlone)
 	if len(admin.dead(protocol.ListDeadRequest{Group: "g", Max: 10})) != 1 {
 		t.Error("a job that crashes every worker is not dead")
 	}

@@ -42,6 +42,7 @@ type GroupOptions struct {
 
 	// MaxFailures, MaxExpiries and MaxSessionLosses are the numbers of failed attempts, expired leases and lost
 	// sessions that make a message a dead letter, from 1 to 254. A negative value removes the limit. Default: no limit.
+	// From 3 on, MaxSessionLosses counts only the attempts that ran alone after two earlier losses.
 	MaxFailures, MaxExpiries, MaxSessionLosses int
 	// DeadFor is how long the group keeps a dead letter. A negative value means forever. Default: 30 days.
 	DeadFor time.Duration

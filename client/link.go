@@ -52,6 +52,7 @@ type link struct {
 	onSessionEnded    func(protocol.SessionEnded)
 	onCancelled       func(protocol.Cancelled)
 	onLeaseChanged    func(protocol.LeaseChanged)
+	onJobWaited       func(protocol.JobWaited)
 	onFilterDiffers   func(protocol.FilterDiffers)
 	onGroupByKey      func(protocol.GroupByKey)
 	onPrefetchRevoked func(protocol.PrefetchRevoked)
@@ -133,8 +134,8 @@ func newLink(ctx context.Context, addrs []string, lookupHost lookupFunc, opts Op
 	l := &link{
 		addr: strings.Join(addrs, ","), addrs: addrs,
 		opts: opts, stopped: make(chan struct{}), pending: make(map[uint64]*call),
-		onPrefetchRevoked: owner.prefetchRevoked,
-		onSessionEnded:    owner.sessionEnded, onCancelled: owner.messageCancelled, onLeaseChanged: owner.leaseChanged, onFilterDiffers: owner.filterDiffers, onGroupByKey: owner.groupByKey, onQueuesChanged: owner.queuesChanged, onRestart: owner.brokerRestarted, onOutage: owner.noteOutage,
+		onPrefetchRevoked: owner.prefetchRevoked, onJobWaited: owner.jobWaited,
+		onSessionEnded: owner.sessionEnded, onCancelled: owner.messageCancelled, onLeaseChanged: owner.leaseChanged, onFilterDiffers: owner.filterDiffers, onGroupByKey: owner.groupByKey, onQueuesChanged: owner.queuesChanged, onRestart: owner.brokerRestarted, onOutage: owner.noteOutage,
 		onConnectionLost: owner.connectionLost, onConnected: owner.greeted,
 		lookups: make(chan struct{}, protocol.MaxLookups), jobLookups: make(chan struct{}, protocol.MaxJobLookups),
 	}

@@ -299,6 +299,8 @@ func (c *conn) push(h protocol.Header, body []byte) {
 		pushed(body, c.link.onCancelled)
 	case protocol.OpLeaseChanged:
 		pushed(body, c.link.onLeaseChanged)
+	case protocol.OpJobWaited:
+		pushed(body, c.link.onJobWaited)
 	case protocol.OpFilterDiffers:
 		pushed(body, c.link.onFilterDiffers)
 	case protocol.OpQueuesChanged:

@@ -17,6 +17,17 @@ func suspectTree(cursor uint32) uint32 { return cursor | 1<<27 }
 // suspect reports whether a leased or requeued message is a suspect. A grant keeps the ending of the previous lease.
 func (e *entry) suspect() bool { return e.losses >= SuspectLosses && e.ending.cause() == CauseLost }
 
+// LoneLossesFormat is the first format version in which only a suspect counts losses beyond SuspectLosses. Those losses are
+// therefore all of attempts that ran alone.
+const LoneLossesFormat = 15
+
+// countLoss counts a session loss of the leased message e.
+func (t *Table) countLoss(e *entry) {
+	if e.losses < SuspectLosses || e.suspect() || t.Format < LoneLossesFormat {
+		bump8(&e.losses)
+	}
+}
+
 // addSuspect adds entry i, which has become ready, to the tree of its cursor if it is a suspect.
 func (t *Table) addSuspect(i uint32) {
 	if e := t.entries.At(i); e.suspect() {
@@ -44,7 +55,7 @@ func (t *Table) Abandon(r *codec.Abandon, stampMs int64) {
 	for k := range r.Entries {
 		x := &r.Entries[k]
 		if c, i := t.dueLease(x, stampMs); i != 0 {
-			bump8(&t.entries.Mut(i).losses)
+			t.countLoss(t.entries.Mut(i))
 			t.endLease(c, i, x.AtMs, stampMs, endedAbandoned)
 		}
 	}

@@ -181,6 +181,8 @@ type Table struct {
 	OnChanged func(sub uint32, queue uint16, offset uint64, ended bool)
 	// OnEnded, if not nil, is called like OnChanged, but only where that has ended set.
 	OnEnded func(sub uint32, queue uint16, offset uint64)
+	// Format is the version of the newest FORMAT record that was applied, or 0.
+	Format uint32
 	// HasWaited, if not nil, reports whether a job has ever waited for one of its steps. Its answer must depend only on
 	// the records that were applied.
 	HasWaited func(codec.JobPlace) bool

@@ -1063,6 +1063,27 @@ func (m *HelloAnswer) Decode(b []byte) error {
 }
 
 // Append appends the encoded body to dst.
+func (m *JobWaited) Append(dst []byte) []byte {
+	dst = appendU64(dst, m.Session)
+	dst = appendU64(dst, m.Token)
+	dst = appendU16(dst, m.Queue)
+	dst = appendU64(dst, m.Offset)
+	dst = appendU32(dst, m.Interruptions)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *JobWaited) Decode(b []byte) error {
+	r := reader{b: b, body: "JOB_WAITED push"}
+	m.Session = r.u64("session")
+	m.Token = r.u64("token")
+	m.Queue = r.u16("queue")
+	m.Offset = r.u64("offset")
+	m.Interruptions = r.u32("interruptions")
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
 func (m *JoinTopicAnswer) Append(dst []byte) []byte {
 	dst = appendU64(dst, m.GroupVersion)
 	dst = appendU16(dst, m.Queues)

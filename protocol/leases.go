@@ -96,6 +96,18 @@ type LeaseChanged struct {
 	Topic    string
 }
 
+// JobWaited is pushed when a session gets a job that has waited because its workers kept stopping. It goes to the
+// session's connections that have FeatureLeaving.
+//
+//wire:layout "JOB_WAITED push" snake_case Session Token Queue Offset Interruptions
+type JobWaited struct {
+	Session       uint64
+	Token         uint64 // of the new lease
+	Queue         uint16
+	Offset        uint64
+	Interruptions uint32 // how many attempts in a row were interrupted
+}
+
 // Validate checks names and bounds.
 func (m *ListLeasesRequest) Validate() error {
 	if m.Max == 0 || m.Max > MaxListLeases {

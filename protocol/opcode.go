@@ -139,6 +139,9 @@ const (
 	// OpPrefetchRevoked is pushed when the owner of assigned queues must not start the messages that it has pulled
 	// (body: PrefetchRevoked).
 	OpPrefetchRevoked Opcode = 0x87
+	// OpJobWaited is pushed when a session of the connection gets a job that has waited after interruptions (body:
+	// JobWaited).
+	OpJobWaited Opcode = 0x88
 	// OpGoodbye is the last frame of a connection that the broker closes: the status of its header and
 	// the text of its body (ErrorBody) say why.
 	OpGoodbye Opcode = 0x8f

@@ -152,6 +152,7 @@ var opcodeTable = [256]opcodeRow{
 	OpQueuesChanged:   {name: "QUEUES_CHANGED", feature: FeatureAssigned},
 	OpGroupByKey:      {name: "GROUP_BY_KEY", feature: FeatureGroupByKey},
 	OpPrefetchRevoked: {name: "PREFETCH_REVOKED", feature: FeaturePrefetchRevoked},
+	OpJobWaited:       {name: "JOB_WAITED", feature: FeatureLeaving},
 	OpGoodbye:         {name: "GOODBYE"},
 }
 

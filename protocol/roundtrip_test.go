@@ -39,7 +39,7 @@ func bodies() []Body {
 		&ShowOutboxAnswer{}, &ListMembersAnswer{}, &ChangeClusterRequest{},
 		&ListSessionsRequest{}, &ListSessionsAnswer{}, &ListStalledAnswer{}, &FenceSessionRequest{}, &FenceSessionAnswer{},
 		&JoinTopicRequest{}, &JoinTopicAnswer{}, &GiveUpQueuesRequest{}, &PullRequest{}, &PullAnswer{}, &CommitOffsetRequest{}, &CommitOffsetAnswer{},
-		&QueryOffsetRequest{}, &QueryOffsetAnswer{}, &QueuesChanged{}, &GroupByKey{}, &PrefetchRevoked{},
+		&QueryOffsetRequest{}, &QueryOffsetAnswer{}, &QueuesChanged{}, &GroupByKey{}, &PrefetchRevoked{}, &JobWaited{},
 		&OpenWillRequest{}, &WillRequest{},
 		&ListActionsRequest{}, &ListActionsAnswer{},
 		&BeginBackupRequest{}, &BeginBackupAnswer{}, &ReadBackupRequest{}, &ReadBackupAnswer{}, &EndBackupRequest{},

@@ -780,6 +780,7 @@ func vectors() []vector {
 		push("QUEUES_CHANGED", OpQueuesChanged, &QueuesChanged{Session: session, GroupVersion: 13, Topic: "orders"}),
 		push("GROUP_BY_KEY", OpGroupByKey, &GroupByKey{Session: session}),
 		push("GROUP_BY_KEY", OpGroupByKey, &GroupByKey{Session: session, Unrated: true}).of("unrated"),
+		push("JOB_WAITED", OpJobWaited, &JobWaited{Session: session, Token: 5<<32 | 17, Queue: 5, Offset: 41, Interruptions: 6}),
 		push("PREFETCH_REVOKED", OpPrefetchRevoked, &PrefetchRevoked{Session: session, Queue: 3, Topic: "orders"}),
 		push("DRAIN", OpDrain, nil),
 		push("GOODBYE", OpGoodbye, &ErrorBody{Message: "the frame begins with 47 45, not with 'L' 'Q'"}).with(0, BadFrame),

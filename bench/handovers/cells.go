@@ -23,10 +23,13 @@ const (
 	reboot     event = "reboot"      // the broker and the worker get SIGTERM together and start again, three times
 	evict      event = "evict"       // a job causes SIGTERM for each of its workers, which shut down gracefully
 	evictKill  event = "evict-kill"  // the same, with SIGKILL after a grace period that is too short
+	probe      event = "probe"       // a failing probe restarts the worker again and again, and the jobs' waits are skipped
+	killTwelve event = "kill-twelve" // a worker with a fixed prefetch gets SIGKILL twelve times
 )
 
 var events = []event{
 	kill, backlog, slowDeath, pause, deploy, deployKill, deployTen, outage, restart, reboot, slowStop, poison, evict, evictKill,
+	probe, killTwelve,
 }
 
 func (e event) isDeploy() bool { return e == deploy || e == deployKill || e == deployTen }
@@ -106,7 +109,9 @@ func (c cell) canDiffer() bool {
 	switch {
 	case c.Worker == goClose: // it differs from goWork only in that it exits at SIGTERM
 		return c.Event == deploy && !on(overTLS) || c.Event == deployTen && on(direct)
-	case c.Event == backlog, c.Event == deployTen, c.Event == reboot, c.Event.isEviction(): // the broker's rules decide
+	case c.Event == killTwelve: // only a Go worker has a fixed prefetch
+		return c.Worker == goWork && on(direct)
+	case c.Event == backlog, c.Event == deployTen, c.Event == reboot, c.Event == probe, c.Event.isEviction(): // the broker's rules decide
 		return on(direct)
 	case on(overTLS): // TLS changes only how a will is sent
 		return c.Event == kill || c.Event == restart || c.Event == slowDeath && c.Worker == goWork

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"time"
+
+	"github.com/leasemq/leasemq/client"
 )
 
 const (
@@ -44,6 +46,10 @@ func (t *trial) runEvent() {
 		t.stopDuringSlowCommits()
 	case poison:
 		t.runPoisonJob()
+	case probe:
+		t.restartByProbe()
+	case killTwelve:
+		t.killPrefetchingWorkers()
 	}
 }
 
@@ -248,7 +254,7 @@ func (t *trial) stopDuringSlowCommits() {
 // killer does in a container. For Python and leasemq work, a crash of the handler's process alone would be an ordinary
 // failure.
 func (t *trial) runPoisonJob() {
-	const numWorkers = 6
+	const numWorkers = 8
 	for range numWorkers {
 		t.workers.start(1, defaultFinishWithin)
 	}
@@ -262,4 +268,56 @@ func (t *trial) runPoisonJob() {
 		handler.order("signal", int(syscall.SIGKILL))
 		handler.awaitEnd()
 	}
+}
+
+// restartByProbe interrupts three jobs as often as an outage of about eight hours does. It ends their waits, as an operator can.
+func (t *trial) restartByProbe() {
+	const numJobs, numRestarts = 3, 16
+	worker := t.workers.start(numJobs, time.Second)
+	jobs := t.jobs.start(numJobs)
+	for range numRestarts {
+		worker.stop(syscall.SIGTERM)
+		worker = t.workers.start(numJobs, time.Second)
+		await("the next attempt of a job, or the death of all", func(ctx context.Context) bool {
+			_, err := t.brokers.client.RetryNow(ctx, group, client.RetryQuery{}, client.BulkOptions{})
+			must(err)
+			numEnded := 0
+			for _, j := range jobs {
+				if t.jobs.running(j) != nil {
+					return true
+				}
+				if t.jobs.hasEnded(ctx, j) {
+					numEnded++
+				}
+			}
+			return numEnded == numJobs
+		})
+	}
+}
+
+// killPrefetchingWorkers kills each worker when it starts a job for the first time. Later attempts succeed.
+func (t *trial) killPrefetchingWorkers() {
+	jobs := make([]*job, 30)
+	for i := range jobs {
+		jobs[i] = t.jobs.send()
+	}
+	killedIn := map[*job]bool{}
+	for range numKills {
+		worker := t.workers.start(1, defaultFinishWithin)
+		await("the first attempt of a job", func(context.Context) bool {
+			for _, j := range jobs {
+				if handler := t.jobs.running(j); handler != nil && !killedIn[j] {
+					time.Sleep(calmTime)
+					worker.stop(syscall.SIGKILL)
+					handler.awaitEnd()
+					killedIn[j] = true
+					return true
+				} else if handler != nil {
+					t.jobs.finish(j)
+				}
+			}
+			return false
+		})
+	}
+	t.workers.startSpare()
 }

@@ -109,6 +109,9 @@ func findRegressions(c cell, r, previous result) []finding {
 		worse(r.Attempts != previous.Attempts, count(r.Attempts, "attempt", "attempts"), previous.Attempts)
 		worse(r.Dead != previous.Dead, count(r.Dead, "dead job", "dead jobs"), previous.Dead)
 		before = max(before, afterCloseGrace) // the gaps are random back-offs
+	case c.Event == probe, c.Event == killTwelve:
+		worse(r.Dead > previous.Dead, count(r.Dead, "dead job", "dead jobs"), previous.Dead)
+		before = max(before, afterSessionTimeout) // the gaps depend on the restarts of the only worker
 	case c.Event.isDeploy() && previous.Losses > 0:
 		before = max(before, afterSessionTimeout) // chance decides how long the suspects wait, and which of them die
 	default:

@@ -19,7 +19,7 @@ func TestJudge(t *testing.T) {
 		cleanMove         = moved(30*time.Millisecond, 0)
 		overlap           = result{Moves: 1, Losses: 1, Overlaps: 1}
 		repeats           = result{Moves: 7, Repeats: 7}
-		deadAfter         = func(n int) result { return result{Moves: n - 1, Attempts: n, Losses: 3, Dead: 1} }
+		deadAfter         = func(n int) result { return result{Moves: n - 1, Attempts: n, Losses: 5, Dead: 1} }
 
 		plain  = judge{release: "abcdef"}
 		mixed  = judge{release: "abcdef", isMixed: true}
@@ -141,13 +141,13 @@ func TestTableHasARowForEachEventAndWorker(t *testing.T) {
 		cells[0]: {Moves: 1, MaxGap: 20 * time.Millisecond, Losses: 1},
 		cells[1]: {Moves: 2, Overlaps: 1, Repeats: 2},
 		cells[2]: {},
-		cells[3]: {Moves: 3, Attempts: 4, Losses: 3, Dead: 1},
+		cells[3]: {Moves: 3, Attempts: 4, Losses: 5, Dead: 1},
 	})
 	want := "| event | worker | direct | TLS | DNAT | DNAT, stated | HAProxy | HAProxy, stated | follower |\n" +
 		"|---|---|---|---|---|---|---|---|---|\n" +
 		"| Kill | `Work` | 0.02 s, 1 loss | – | – | – | – | – | 0.00 s, 1 overlap, 2 ran again |\n" +
 		"|  | Python | – | – | not moved | – | – | – | – |\n" +
-		"| Job kills its worker | `Work` | 4 attempts, 3 losses, 1 dead | – | – | – | – | – | – |\n"
+		"| Job kills its worker | `Work` | 4 attempts, 5 losses, 1 dead | – | – | – | – | – | – |\n"
 	if got.String() != want {
 		t.Errorf("got\n%swant\n%s", &got, want)
 	}

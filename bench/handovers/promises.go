@@ -5,6 +5,9 @@ import "regexp"
 // numEvictable is the number of workers that a job can get evicted.
 const numEvictable = 8
 
+// The event killTwelve kills numKills workers, which each hold fixedPrefetch jobs that have not started.
+const numKills, fixedPrefetch = 12, 8
+
 // promise is what the manual says about a cell. In every cell, no finished job may run again.
 type promise struct {
 	slowest              speed
@@ -35,8 +38,12 @@ func (c cell) promise() promise {
 	case deploy, deployKill, deployTen:
 		return promise{slowest: atOnce}
 	case poison:
-		const maxSessionLosses = 3 // of the profile "jobs"
-		return promise{slowest: afterCloseGrace, minLosses: maxSessionLosses, maxLosses: maxSessionLosses, dead: 1}
+		const losses = 2 + 3 // those that make a suspect, and the limit of the profile "jobs"
+		return promise{slowest: afterCloseGrace, minLosses: losses, maxLosses: losses, dead: 1}
+	case probe: // the gaps are the restarts of the only worker
+		return promise{slowest: afterSessionTimeout}
+	case killTwelve:
+		return promise{slowest: afterSessionTimeout, maxLosses: numKills * (1 + fixedPrefetch)}
 	}
 	return promise{slowest: stayed}
 }
@@ -50,5 +57,6 @@ type difference struct {
 
 // namedDifferences lists the differences that the changelog names. Add none that it does not name.
 var namedDifferences = []difference{
+	{"dc2aa4ee", regexp.MustCompile(`^poison/`), "only the losses of attempts that ran alone make a job dead"},
 	{"786b6279", regexp.MustCompile(`^poison/(python|command)/haproxy$`), "the workers now have a will, which forgives one loss"},
 }

@@ -26,6 +26,8 @@ var (
 		reboot:     "Three reboots",
 		evict:      "Job causes SIGTERM",
 		evictKill:  "Job causes SIGTERM, with SIGKILL",
+		probe:      "Probe restarts the worker",
+		killTwelve: "Twelve kills, with a fixed prefetch",
 	}
 	workerLabels = map[workerKind]string{goWork: "`Work`", goClose: "`Close`", python: "Python", command: "`leasemq work`"}
 	pathLabels   = map[path]string{
@@ -77,7 +79,7 @@ func describe(e event, r result) string {
 		return "error"
 	case r.Stranded > 0:
 		add(r.Stranded, "stranded", "stranded")
-	case e == poison, e.isEviction():
+	case e == poison, e == probe, e == killTwelve, e.isEviction():
 		add(r.Attempts, "attempt", "attempts")
 	case r.Moves == 0:
 		parts = append(parts, stayed.String())

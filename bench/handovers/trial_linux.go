@@ -17,7 +17,7 @@ import (
 // trialEnv holds the trialSpec of a process that runs one trial. That process is the first of its namespaces.
 const trialEnv = "HANDOVERS_TRIAL"
 
-// maxWait limits each wait of a trial. It is longer than the longest wait of an interrupted job.
+// maxWait limits each wait of a trial. It is longer than the wait after a job's fourth interruption.
 const maxWait = 100 * time.Second
 
 type trialSpec struct {

@@ -36,6 +36,9 @@ func (w *workers) start(handlers int, finishWithin time.Duration) *process {
 	if c.Path.isStated() {
 		flags = append(flags, "--behind-proxy")
 	}
+	if c.Event == killTwelve {
+		flags = append(flags, "--prefetch", strconv.Itoa(fixedPrefetch))
+	}
 	var args []string
 	switch c.Worker {
 	case goWork, goClose:

@@ -15,5 +15,6 @@ func (st *State) setFormat(r *codec.Format) error {
 			"start it with a newer release", r.Version, codec.NewestFormat)
 	}
 	st.format.Store(max(st.Format(), r.Version))
+	st.Leases.Format = st.Format()
 	return nil
 }

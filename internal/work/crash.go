@@ -26,11 +26,17 @@ func (c *child) outcomeAfterExit(ctx context.Context, j *job) error {
 		return errRelease // many programs answer the signal of a service manager by exiting with 0
 	case c.severalJobs:
 		return client.ErrCrashed
-	case j.lease.steps == nil && c.runner.reachesLossLimit(ctx, j.lease.Delivery): // a new step resets the losses
-		// Losing the session would make the job dead too, but without the error text.
-		return c.withStderr(client.ErrReject(c.end.Error()))
+	case j.lease.steps != nil || j.lease.SessionLosses < suspectLosses: // a new step resets the losses
+		return c.withStderr(c.end)
 	}
-	return c.withStderr(c.end)
+	switch limit := c.runner.lossLimit(ctx, j.lease.Group()); {
+	case limit == 0:
+		return c.withStderr(c.end)
+	case limit > suspectLosses && j.lease.SessionLosses+1-suspectLosses < limit:
+		return client.ErrCrashed // after a failure, the suspect would run beside other jobs again
+	}
+	// Losing the session would make the job dead too, but without the error text.
+	return c.withStderr(client.ErrReject(c.end.Error()))
 }
 
 // hadSeveralJobs reports whether more than one job can have caused the exit. exact says whether c.readBytes is exact.
@@ -49,13 +55,13 @@ func (c *child) hadSeveralJobs(exact bool) bool {
 // suspectLosses is the number of session losses after which the broker runs a job alone.
 const suspectLosses = 2
 
-// reachesLossLimit reports whether d is a suspect that one more session loss would make dead.
-func (r *runner) reachesLossLimit(ctx context.Context, d *client.Delivery) bool {
-	if d.SessionLosses < suspectLosses {
-		return false
-	}
+// lossLimit returns the group's limit on session losses, or 0 if it has none or the broker does not answer.
+func (r *runner) lossLimit(ctx context.Context, group string) int {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	rules, err := clienthook.Of(r.client).GroupRules(ctx, d.Group())
-	return err == nil && rules.MaxSessionLosses != math.MaxUint8 && d.SessionLosses+1 >= int(rules.MaxSessionLosses)
+	rules, err := clienthook.Of(r.client).GroupRules(ctx, group)
+	if err != nil || rules.MaxSessionLosses == math.MaxUint8 {
+		return 0
+	}
+	return int(rules.MaxSessionLosses)
 }

@@ -51,6 +51,7 @@ func work(endsWithClose bool, args []string) error {
 	addr := flag.String("addr", "", "address of the broker")
 	handlers := flag.Int("handlers", 16, "number of jobs that run at the same time")
 	finishWithin := flag.Duration("finish-within", 0, "time that jobs get during a graceful shutdown")
+	prefetch := flag.Int("prefetch", 0, "set ConsumerOptions.Prefetch")
 	behindProxy := flag.Bool("behind-proxy", false, "set Options.BehindProxy")
 	flag.CommandLine.Parse(args)
 
@@ -73,7 +74,7 @@ func work(endsWithClose bool, args []string) error {
 			}
 			return handle(ctx, string(job), os.Getpid())
 		}, client.Handlers(*handlers), func(o *client.ConsumerOptions) {
-			o.FinishWithin = *finishWithin
+			o.FinishWithin, o.Prefetch = *finishWithin, *prefetch
 		})
 	}
 	if !endsWithClose {

@@ -290,8 +290,15 @@ func (ls *leases) loseAttempt(s *heartbeat.Session, m codec.Attempted, losses ui
 	g, _ := ls.State.Sessions.GroupByID(s.Group)
 	limit, alone := g.Rules.Limits.SessionLosses, ls.State.Leases.RunsAlone(s.Slot)
 	live := ls.State.Sessions.LiveAt(s.Slot)
-	isLeaving := live != nil && live.IsLeaving() // a low limit is meant for crashes, so a shutdown buries only a suspect
-	dead = (alone || limit <= lease.SuspectLosses && !isLeaving) && ls.dead.ReachesLimit(g.ID, &m, int(losses)+1, limit)
+	isLeaving := live != nil && live.IsLeaving()
+	if isLeaving && limit != 0 { // a low limit is meant for crashes
+		limit = max(limit, lease.SuspectLosses+1)
+	}
+	if limit <= lease.SuspectLosses {
+		dead = ls.dead.ReachesLimit(g.ID, &m, int(losses)+1, limit)
+	} else { // the job may never have started in the attempts that made it a suspect
+		dead = alone && ls.dead.ReachesLimit(g.ID, &m, int(losses)+1-lease.SuspectLosses, limit)
+	}
 	ended := deadletter.Attempt{End: codec.AttemptLost, Session: s.ID, Message: m}
 	switch died := ls.sessions.hasDied(s.Slot); {
 	case isLeaving:

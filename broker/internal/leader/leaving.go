@@ -10,6 +10,7 @@ import (
 	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/text/errorprint"
 	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // A worker that shuts down says so in its heartbeats. It may never unregister, because its process can exit or be
@@ -74,12 +75,14 @@ func (ss *sessions) noteDeadline(job interruptedJob, leftMs int64) {
 func (ss *sessions) noteInterruption(session uint64, m codec.Attempted) (isLoss bool) {
 	g, nowMs := ss.granted(m), ss.Lease.Now()
 	past, _ := ss.interrupted.Get(jobOf(m))
-	next, isLoss := past.add(nowMs-g.SinceMs, nowMs)
+	past.attempt = g.Attempts
+	past.numSteps = int(ss.State.Steps.Usage(codec.JobPlace{Sub: m.Sub, Queue: m.Queue, Offset: m.Offset}).Steps)
+	next, isLoss := past.add(nowMs-g.SinceMs, nowMs, ss.rnd)
 	ss.interrupted.Add(jobOf(m), next)
 	if ss.Journal.Format() < codec.InterruptionsFormat {
 		return false
 	}
-	if past.hasProgressed() && g.Losses > 0 {
+	if past.hasNewCheckpoint() && g.Losses > 0 {
 		ss.TryWrite(spareRecord, func(tx *journal.Tx) { // a request may be using the record of beginChange
 			tx.Append(&codec.Change{Sub: m.Sub, Session: session, Entries: []codec.ChangeEntry{
 				{Queue: m.Queue, Kind: codec.ChangeProgressed, Offset: m.Offset, Token: m.Token},
@@ -97,8 +100,20 @@ var spareRecord = journal.Need{Bytes: node.SmallRecordBytes, Disk: journal.ForSt
 
 // readyMs returns the lease clock at which a job can start again: atMs, or the end of its wait if that is later.
 func (ss *sessions) readyMs(m codec.Attempted, atMs int64) int64 {
-	past, _ := ss.interrupted.Peek(jobOf(m))
-	return max(atMs, past.readyMs)
+	if past, ok := ss.interrupted.Peek(jobOf(m)); ok && past.attempt == ss.granted(m).Attempts { // an operator can end a wait
+		return max(atMs, past.readyMs)
+	}
+	return atMs
+}
+
+// explainWait tells the session of w why the job of a row has waited, if its previous attempt was interrupted.
+func (ss *sessions) explainWait(w *Pop, row *popRow, token uint64) {
+	past, _ := ss.interrupted.Peek(interruptedJob{w.subID, place{row.queue, row.offset}})
+	if past.count > immediateInterruptions && past.attempt+1 == row.attempts {
+		ss.notify(w.session, protocol.OpJobWaited, &protocol.JobWaited{
+			Session: w.session, Token: token, Queue: row.queue, Offset: row.offset, Interruptions: uint32(past.count),
+		})
+	}
 }
 
 // interruptRelease amends x, the release of a started job by its holder, if that holder is shutting down.
@@ -117,9 +132,17 @@ func (ss *sessions) interruptRelease(s *heartbeat.Session, sub uint32, x *codec.
 
 // makeLoss turns x into a change that ends the attempt m as a session loss.
 func (ss *sessions) makeLoss(s *heartbeat.Session, m codec.Attempted, x *codec.ChangeEntry) {
+	ss.prepareLoss(m)
 	x.Kind, x.AtMs = codec.ChangeLost, ss.readyMs(m, ss.Lease.Now())
 	if ss.leases.loseAttempt(s, m, ss.granted(m).Losses) {
 		x.AtMs = codec.DeadAtMs
+	}
+}
+
+// prepareLoss precedes a record that counts a session loss of m, whose effect can depend on lease.LoneLossesFormat.
+func (ss *sessions) prepareLoss(m codec.Attempted) {
+	if ss.State.Format() < lease.LoneLossesFormat && ss.granted(m).Losses >= lease.SuspectLosses {
+		ss.TryWrite(spareRecord, (*journal.Tx).RecordFormat)
 	}
 }
 
@@ -150,6 +173,8 @@ func (ss *sessions) interruptHeld(s *heartbeat.Session, live *heartbeat.Live, ca
 				ss.makeLoss(s, m, &x)
 				ss.leases.flushChange(ss.leases.beginChange(m.Sub, s.ID, x))
 			})
+		} else if past, _ := ss.interrupted.Peek(jobOf(m)); past.count >= firstBackOff { // lists must say why it waits so long
+			ss.releaseUncounted(live, m, codec.ChangeTaken, interruptedText)
 		}
 	}
 }
@@ -163,6 +188,7 @@ func (ss *sessions) interruptCrashed(live *heartbeat.Live, m codec.Attempted) (i
 	if hasStoppedWithBroker && ss.Journal.Format() >= codec.InterruptionsFormat {
 		return ss.releaseUncounted(live, m, codec.ChangeExcused, brokerStoppedText)
 	}
+	ss.prepareLoss(m)
 	if ss.granted(m).Checkpoint != 0 { // progress clears its losses, so only the wait can slow such a job down
 		ss.noteInterruption(live.ID, m)
 	}

@@ -8,7 +8,7 @@ import (
 )
 
 // A job that kills its worker takes the other jobs of that worker with it, and the broker cannot tell which job was the
-// cause. So a suspect (lease/suspects.go) runs alone, and only the loss of such an attempt makes it a dead letter:
+// cause. So a suspect (lease/suspects.go) runs alone, and only the losses of such attempts make it a dead letter:
 //
 //   - A suspect goes only to a session that holds nothing and is not absent. The session gets nothing else meanwhile.
 //   - A connection runs one suspect at a time, because one process may have several sessions.

@@ -61,17 +61,17 @@ func (s *story) writeVersion14(prefix string) {
 	s.interruptJob(prefix + "interrupted")
 }
 
-// interruptJob leaves a ready job with 15 attempts and one session loss. Attempts 13 and 15 count a loss, and the
-// checkpoint of attempt 14 clears the first.
+// interruptJob leaves a ready job with 19 attempts. Attempt 18 counts a session loss, and the checkpoint of
+// attempt 19 clears it.
 func (s *story) interruptJob(name string) {
 	s.createJobs(name, client.TopicOptions{}, client.GroupOptions{MaxSessionLosses: 3}, &client.Message{Body: []byte("interrupted")})
-	for attempt := 1; attempt <= 15; attempt++ {
+	for attempt := 1; attempt <= 19; attempt++ {
 		session, receipt := s.leaseByHand(name)
-		if attempt == 14 {
+		if attempt == 19 {
 			s.call(protocol.OpCheckpoint, &protocol.CheckpointRequest{Session: session, Receipt: receipt, Data: []byte("progress")}, nil)
 		}
 		s.call(protocol.OpHeartbeat, &protocol.HeartbeatRequest{Session: session, Leaving: true}, nil)
-		if attempt < 15 {
+		if attempt < 19 {
 			release := protocol.ChangeEntry{Receipt: receipt, Ordinal: 1, Cause: protocol.CausePostponed}
 			s.call(protocol.OpChangeInvisible, &protocol.ChangeInvisibleRequest{Session: session, Entries: []protocol.ChangeEntry{release}}, nil)
 		}

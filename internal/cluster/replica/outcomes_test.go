@@ -202,7 +202,7 @@ func TestHungHandlerIsReleasedAfterAFailOver(t *testing.T) {
 		defer running.Wait()
 		defer stop()
 		started, ended := make(chan bool, 2), make(chan *client.Delivery, 2)
-		consumer := s.dial(s.connect).Consumer("g", topic, client.ConsumerOptions{Workers: 2, FinishWithin: -1})
+		consumer := s.dial(s.connect).Consumer("g", topic, client.ConsumerOptions{Workers: 2, FinishWithin: -1, NoWill: true})
 		running.Go(func() {
 			_ = consumer.Run(ctx, func(ctx context.Context, d *client.Delivery) error {
 				if d.Attempt > 1 {
