@@ -98,6 +98,38 @@ func (r *consumerRun) jobOf(m *protocol.Cancelled) *job {
 // wasCancelled reports whether the message of j was cancelled with Client.CancelJob.
 func (j *job) wasCancelled() bool { return errors.Is(j.lost, ErrCancelled) }
 
+// isUnwanted reports whether no worker needs to run j any more. If the push CANCELLED was missed, the refusal of a
+// renewal is the only sign of a cancellation.
+func (j *job) isUnwanted() bool { return j.wasCancelled() || errors.Is(j.lost, ErrAlreadySettled) }
+
+// IsCancelled reports whether the job was cancelled while its handler ran, or was finished by an earlier attempt. Its
+// outcome is then ignored. A BatchHandler should skip such a job, because its context stays valid for the other jobs.
+func (d *Delivery) IsCancelled() bool {
+	if d.turn != nil {
+		return errors.Is(d.turn.ctx.why(), ErrCancelled)
+	}
+	if d.run == nil {
+		return false
+	}
+	d.run.mu.Lock()
+	defer d.run.mu.Unlock()
+	return d.job != nil && d.job.isUnwanted()
+}
+
+// unlessBatchContinues returns err, or nil if the job of d was cancelled and its batch continues. A handler that returned
+// that error would fail the other jobs.
+func (d *Delivery) unlessBatchContinues(err error) error {
+	if err == nil || d.run == nil {
+		return err
+	}
+	d.run.mu.Lock()
+	defer d.run.mu.Unlock()
+	if w := d.runningWork(); w != nil && len(w.jobs) > 1 && !w.cancelled && (d.job.isUnwanted() || errors.Is(err, ErrAlreadySettled)) {
+		return nil
+	}
+	return err
+}
+
 // freeKey tells the broker that no handler runs on j any more, if its lease was revoked in a group with key rules. The
 // broker holds the key until then, or until the lease would have ended. It refuses the call even if it frees the key.
 // The caller holds consumerRun.mu.

@@ -54,7 +54,7 @@ func (d *Delivery) Emit(data []byte) error {
 	if err != nil && reclaimable && held.session.Err() != nil {
 		err = nil // the next session sends the output, or the handler's context is cancelled
 	}
-	return cmp.Or(tooLarge, err)
+	return d.unlessBatchContinues(cmp.Or(tooLarge, err))
 }
 
 // noteOutput records progress of the handler of d without changing its note. It returns the message's current lease, and

@@ -189,7 +189,7 @@ func (d *Delivery) SaveCheckpoint(ctx context.Context, data []byte) error {
 	if err == nil {
 		d.noteActive()
 	}
-	return err
+	return d.unlessBatchContinues(err)
 }
 
 // held returns the delivery with the message's current lease. It differs from d if a later session of the Consumer has

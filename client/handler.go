@@ -36,7 +36,8 @@ type Handler func(ctx context.Context, d *Delivery) error
 
 // BatchHandler processes several messages. Its return value applies to all of them, as for a Handler, unless it is a
 // *BatchError. An ordinary error outside a BatchError fails all of them, whatever is joined with it. The context is
-// cancelled when the lease of any of the messages is lost.
+// cancelled when the lease of any of the messages is lost, or when all of them were cancelled. Until then, a cancellation
+// only sets Delivery.IsCancelled, and makes Emit and SaveCheckpoint of that message do nothing.
 type BatchHandler func(ctx context.Context, batch []*Delivery) error
 
 // ErrDuplicate is returned by a handler that finds its work already done. The message is acked and counted as a

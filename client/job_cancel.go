@@ -27,8 +27,9 @@ type CancelledJob struct {
 }
 
 // CancelJob cancels a job in job.Group, or in all groups that read its topic if that is empty. A message that
-// has not started never runs. A running handler is cancelled with ErrCancelled. The result has the message's previous
-// state in each group. A group that begins to read the topic later still gets the job, so name the group that must not run it.
+// has not started never runs. A running handler is cancelled with ErrCancelled, unless its batch has other jobs; see
+// BatchHandler. The result has the message's previous state in each group. A group that begins to read the topic later still
+// gets the job, so name the group that must not run it.
 //
 // A delayed message can be cancelled only for all groups. It is recalled, and the result is nil.
 //

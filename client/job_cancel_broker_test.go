@@ -57,6 +57,40 @@ func TestCancelledHandler(t *testing.T) {
 	})
 }
 
+func TestABatchIsStoppedOnlyWhenAllOfItsJobsAreCancelled(t *testing.T) {
+	for _, numCancelled := range []int{1, 3} {
+		inHouse(t, func(t *testing.T, h *house) {
+			c, _ := h.process()
+			defer c.Close()
+			h.send(c, "jobs", 3)
+			ctx, stop := context.WithTimeout(t.Context(), time.Hour)
+			defer stop()
+			k, numCalls := c.Consumer("g", "jobs", client.ConsumerOptions{Create: true, Batch: 3, BatchWait: time.Second}), 0
+			err := k.RunBatch(ctx, func(ctx context.Context, batch []*client.Delivery) error {
+				numCalls++
+				for _, d := range batch[:numCancelled] {
+					if _, err := c.CancelJob(t.Context(), client.JobRef{ID: d.ID}); err != nil {
+						t.Error(err)
+					}
+					time.Sleep(time.Minute) // longer than a lease
+				}
+				if cause := context.Cause(ctx); (cause != nil) != (numCancelled == 3) || cause != nil && !errors.Is(cause, client.ErrCancelled) {
+					t.Errorf("after %d cancellations, the context has the cause %v", numCancelled, cause)
+				}
+				for i, d := range batch {
+					if d.IsCancelled() != (i < numCancelled) {
+						t.Errorf("after %d cancellations, job %d has the mark: %t", numCancelled, i, d.IsCancelled())
+					}
+				}
+				return errors.Join(ctx.Err(), batch[0].SaveCheckpoint(ctx, []byte("half")), batch[0].Emit([]byte("output")))
+			})
+			if stats := k.Stats(); err != nil || numCalls != 1 || int(stats.Acked) != 3-numCancelled || stats.Failed != 0 {
+				t.Errorf("after %d cancellations and %d calls: %v, %+v", numCancelled, numCalls, err, stats)
+			}
+		})
+	}
+}
+
 // TestCancelDelayed: a message that is not visible yet is taken back.
 func TestCancelDelayed(t *testing.T) {
 	inHouse(t, func(t *testing.T, h *house) {

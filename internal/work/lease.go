@@ -1,7 +1,6 @@
 package work
 
 import (
-	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -40,10 +39,10 @@ const (
 
 const leaseEndsText = "a cancelled job is still running at the end of its lease; killing its process"
 
-// endsBefore waits for a job that was cancelled because of cause, and reports whether its lease is about to end before
+// endsBefore waits for a job that has to stop, and reports whether its lease is about to end before
 // finished is closed.
-func (l *lease) endsBefore(finished <-chan struct{}, cause error) bool {
-	if errors.Is(cause, client.ErrCancelled) { // no other worker gets the job
+func (l *lease) endsBefore(finished <-chan struct{}) bool {
+	if l.IsCancelled() { // no other worker gets the job
 		return false
 	}
 	margin := min(max(time.Until(l.end())/4, 0), killMargin)

@@ -110,7 +110,7 @@ type controlLine struct {
 func cancelLine(number uint64, cause error) *controlLine {
 	l := &controlLine{Type: "cancel", Job: number, Cause: "lease_lost", Error: cause.Error()}
 	switch {
-	case errors.Is(cause, client.ErrCancelled):
+	case errors.Is(cause, client.ErrCancelled), errors.Is(cause, client.ErrAlreadySettled): // the latter after a missed push
 		l.Cause = "cancelled"
 	case errors.Is(cause, client.ErrShutdown):
 		l.Cause = "shutdown"
@@ -137,6 +137,7 @@ type report struct {
 	DelayMs        float64          `json:"delay_ms"`
 	IgnoreRetries  bool             `json:"ignore_retries"`
 	Note           string           `json:"note"`
+	BatchContinues bool             `json:"batch_continues"`
 	Data           string           `json:"data"`
 	DataBase64     []byte           `json:"data_base64"`
 	Concurrency    int              `json:"concurrency"`

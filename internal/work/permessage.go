@@ -48,8 +48,8 @@ func (r *runner) runOnce(ctx context.Context, l *lease) error {
 	defer p.leases.add(l)()
 	defer context.AfterFunc(ctx, func() {
 		go p.terminate()
-		if cause := context.Cause(ctx); l.endsBefore(p.exited, cause) {
-			r.Logger.Warn(leaseEndsText, "message", l.ID, "pid", p.pid(), "cause", cause)
+		if l.endsBefore(p.exited) {
+			r.Logger.Warn(leaseEndsText, "message", l.ID, "pid", p.pid(), "cause", context.Cause(ctx))
 			p.kill()
 		}
 	})()

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/text/plaintext"
 	"github.com/leasemq/leasemq/internal/work/attempt"
 )
 
@@ -55,6 +56,8 @@ type job struct {
 	offset  int64        // of its line in the stream to the process
 	reports chan *report // checkpoints, and then the outcome
 	stack   *report      // the last stack line; it is final when the child is gone
+	// batchContinues says that the job was cancelled, but shares a call with jobs that were not.
+	batchContinues atomic.Bool
 }
 
 func newChild(r *runner, p *process, stopConsumers func()) *child {
@@ -159,6 +162,9 @@ func (c *child) dispatch(line *report) error {
 		return c.becomeReady(line)
 	}
 	if line.Type == "retire" && c.isReady {
+		if line.Error != "" {
+			c.runner.fail(fmt.Errorf("the process has stopped the worker: %s", plaintext.Escape(line.Error)))
+		}
 		c.retire("it has asked for that")
 		return nil
 	}
@@ -189,6 +195,8 @@ func (c *child) dispatch(line *report) error {
 	case line.step != nil:
 		return c.serveStep(j, line.step)
 	case j == nil: // a thread may report progress or output a moment too late
+	case line.Type == "progress" && line.BatchContinues:
+		j.batchContinues.Store(true)
 	case line.Type == "progress":
 		j.lease.Progress(line.Note)
 	case line.Type == "output":
@@ -302,9 +310,9 @@ func (c *child) cancel(number uint64, l *lease, cause error, finished <-chan str
 	c.send(cancelLine(number, cause))
 	stopProcess := func(why string, stop func()) {
 		c.mu.Lock()
-		running := c.jobs[number] != nil
+		j := c.jobs[number]
 		c.mu.Unlock()
-		if running {
+		if j != nil && !(j.batchContinues.Load() && l.IsCancelled()) {
 			c.runner.Logger.Warn(why, "message", l.ID, "pid", c.pid(), "cause", cause)
 			c.stoppedForJob.Store(true)
 			c.stopConsumers()
@@ -312,7 +320,7 @@ func (c *child) cancel(number uint64, l *lease, cause error, finished <-chan str
 		}
 	}
 	go func() {
-		if l.endsBefore(finished, cause) {
+		if l.endsBefore(finished) {
 			stopProcess(leaseEndsText, c.kill)
 		}
 	}()

@@ -152,7 +152,7 @@ def mistyped(result) -> int:
 
 @app.batch_handler("numbers", group="invert", size=3, result=True, back_off="none", max_failures=2)
 def invert(jobs):
-    return [leasemq.Reject("negative") if job.json() < 0 else 1 / job.json() for job in jobs]
+    return {job: leasemq.Reject("negative") if job.json() < 0 else 1 / job.json() for job in jobs}
 
 
 @app.task(topic="audited")

@@ -93,36 +93,69 @@ def test_a_result_that_does_not_cover_the_jobs_acks_none(project, sender, result
     assert sorted(project.dead_bodies()) == ["a", "b"]
 
 
+@both_kinds
+def test_a_batch_continues_after_one_of_its_jobs_is_cancelled(project, sender, kind, wait):
+    sleep = "await asyncio.sleep" if wait else "time.sleep"
+    project.write(f"""
+        @app.batch_handler("t", group="g", size=2, wait="1h", result=True)
+        {kind} handle(jobs):
+            note(*sorted(job.text() for job in jobs))
+            while not any(job.cancelled for job in jobs):
+                {sleep}(0.01)
+            {sleep}(1.5)  # longer than --kill-after
+            for job in jobs:
+                job.progress()
+                job.emit("output")
+                {wait}job.checkpoint("half")
+            return {{job: job.attempt for job in jobs if not job.cancelled}}
+    """)
+    cancelled, other = sender.send_batch("t", ["cancelled", "other"])
+    worker = project.start("--until-empty", "--kill-after", "1s")
+    project.notes(1)
+    project.broker.run("message", "cancel", cancelled.id)
+    assert sender.wait(other, timeout=PATIENCE).json() == 1
+    assert worker.wait(PATIENCE) == 0
+    assert project.notes() == ["cancelled other"]
+
+
 @pytest.mark.parametrize(
-    "handler",
+    "waiting",
     [
-        """def handle(jobs):
-            report(jobs)
-            while any(job.text() == "cancelled" for job in jobs):
-                for job in jobs:
-                    job.progress()
-                time.sleep(0.01)""",
-        """def handle(jobs):
-            report(jobs)
-            while any(job.text() == "cancelled" and not job.cancelled for job in jobs):
-                time.sleep(0.01)""",
-        """async def handle(jobs):
-            report(jobs)
-            if any(job.text() == "cancelled" for job in jobs):
-                with contextlib.suppress(asyncio.CancelledError):
-                    await asyncio.sleep(3600)""",
+        "def handle(jobs):\n            with report():\n                while not jobs[0].progress(): time.sleep(.01)",
+        "async def handle(jobs):\n            with report():\n                await asyncio.sleep(3600)",
     ],
-    ids=["raises", "returns", "async def"],
+    ids=["def", "async def"],
 )
-def test_cancelling_one_job_releases_the_others_of_its_batch(project, sender, handler):
+def test_a_batch_is_stopped_when_all_of_its_jobs_are_cancelled(project, sender, waiting):
     project.write(f"""
         import contextlib
 
-        def report(jobs):
-            note(*sorted(job.text() for job in jobs), sum(job.failures for job in jobs))
+        @contextlib.contextmanager
+        def report():
+            note("started")
+            try:
+                yield
+            finally:
+                note("stopped")
 
         @app.batch_handler("t", group="g", size=2, wait="1h")
-        {handler}
+        {waiting}
+    """)
+    sent = sender.send_batch("t", ["a", "b"])
+    project.start("--kill-after", "1h")
+    project.notes(1)
+    for job in sent:
+        project.broker.run("message", "cancel", job.id)
+    assert project.notes(2) == ["started", "stopped"]
+
+
+def test_a_handler_that_returns_none_at_a_cancellation_acks_no_other_job(project, sender):
+    project.write("""
+        @app.batch_handler("t", group="g", size=2, wait="1h")
+        def handle(jobs):
+            note(*sorted(job.text() for job in jobs), sum(job.failures for job in jobs))
+            while any(job.text() == "cancelled" and not job.cancelled for job in jobs):
+                time.sleep(0.01)
     """)
     cancelled, _ = sender.send_batch("t", ["cancelled", "other"])
     worker = project.start("--until-empty")
@@ -131,6 +164,35 @@ def test_cancelling_one_job_releases_the_others_of_its_batch(project, sender, ha
     sender.send("t", "next")
     assert worker.wait(PATIENCE) == 0
     assert project.notes() == ["cancelled other 0", "next other 0"]
+
+
+def test_a_cancellation_marks_only_its_own_job_in_a_test():
+    app = leasemq.App()
+
+    @app.batch_handler("t", group="g", size=2, result=True)
+    def handle(jobs):
+        app.cancel(jobs[0].id)
+        jobs[0].progress()
+        return {job: job.attempt for job in jobs if not job.cancelled}
+
+    with inline(app) as queue:
+        cancelled, other = app.send_batch("t", ["a", "b"])
+        queue.drain()
+        assert (app.status(cancelled).state, app.wait(other).json()) == ("cancelled", 1)
+
+
+def test_a_list_of_results_stops_the_worker_and_counts_no_failure(project, sender, read_stderr):
+    project.group("--max-failures", "1")
+    project.write("""
+        @app.batch_handler("t", group="g", size=2, wait="1h", result=True)
+        def handle(jobs):
+            note("called")
+            return [f"Dear {name}" for name in sorted(job.text() for job in jobs)]
+    """)
+    sent = sender.send_batch("t", ["Roberta", "Ada"])
+    assert project.start("--until-empty").wait(PATIENCE) == 1
+    assert "dict(zip(jobs, results))" in read_stderr()
+    assert ([sender.status(job).state for job in sent], project.notes()) == (["ready"] * 2, ["called"])
 
 
 def test_a_shutdown_releases_the_jobs_that_wait_for_a_batch(project, sender):
@@ -224,12 +286,16 @@ def run_sorted(entries_of, result=False):
         return [app.status(job).error or (app.wait(job).text() if result else "done") for job in sent]
 
 
-@pytest.mark.parametrize(
-    ("entries_of", "result"),
-    [(lambda jobs: [job.text() for job in jobs], True), (lambda jobs: [KeyError("a"), None, None], False)],
-)
-def test_a_list_for_reordered_jobs_fails_them_if_its_entries_differ(entries_of, result):
-    assert ["reordered its jobs" in ending for ending in run_sorted(entries_of, result)] == [True] * 3
+def test_a_list_for_reordered_jobs_fails_them_if_its_entries_differ():
+    assert ["reordered its jobs" in ending for ending in run_sorted(lambda _: [KeyError("a"), None, None])] == [
+        True
+    ] * 3
+
+
+@pytest.mark.parametrize(("entry", "result"), [("text", True), (leasemq.Duplicate(result="text"), False)])
+def test_a_list_of_results_raises_in_a_test(entry, result):
+    with pytest.raises(TypeError, match="return a dict from each job to its result"):
+        run_sorted(lambda jobs: [entry] * len(jobs), result)
 
 
 def test_a_list_for_reordered_jobs_applies_if_the_moved_jobs_agree():

@@ -91,7 +91,7 @@ def test_a_batch_has_a_result_for_each_job(project, sender):
     project.write("""
         @app.batch_handler("t", group="g", size=3, wait=1, result=True)
         def handle(jobs):
-            return [job.json() * 2 or leasemq.Reject("zero") for job in jobs]
+            return {job: job.json() * 2 or leasemq.Reject("zero") for job in jobs}
     """)
     one, zero, two = sender.send_batch("t", [1, 0, 2])
     project.drain()

@@ -360,9 +360,11 @@ class App(Sender, _TaskDecorators):
 
         A batch starts when it has ``size`` jobs, or ``wait`` seconds after the handler could have started its first
         job. The function returns None to ack all jobs, or a dict from each job to its entry: an exception is the
-        outcome of its job, and any other entry acks the job. A function that does not reorder its jobs can also return
-        a list of the entries. With ``result=True``, the entries are the results. Raising Postpone or Retry applies to
-        all jobs. After any other exception, the function is called again for each job alone.
+        outcome of its job, and any other entry acks the job. With ``result=True``, the entries are the results. A
+        function that neither has results nor reorders its jobs can also return a list of the entries. Raising Postpone
+        or Retry applies to all jobs. After any other exception, the function is called again for each job alone.
+
+        A cancellation only sets ``job.cancelled``, until all jobs of the batch are cancelled.
         """
         check_count("size", size)
         if "steps" in rules:

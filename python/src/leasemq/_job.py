@@ -23,6 +23,8 @@ class Link:
 
     cause = ""
     """Why the job has to stop, or "" if it does not."""
+    is_withdrawn = False
+    """The job was cancelled. Without a cause, its batch continues for the other jobs."""
     noticed = False
     """The handler knows that the job has to stop, so a normal return does not mean that the work is complete."""
     steps: Steps | None = None
@@ -125,8 +127,11 @@ class Job:
 
     @property
     def cancelled(self) -> bool:
-        """Whether the job has to stop. Once the handler has seen True, returning no longer acks the job."""
-        if self._link.cause:
+        """Whether the job has to stop. Once the handler has seen True, returning no longer acks the job.
+
+        A batch handler should skip such a job, and return a dict with the entries of the others.
+        """
+        if self._link.cause or self._link.is_withdrawn:
             self._link.noticed = True
         return self._link.noticed
 
@@ -160,7 +165,7 @@ class Job:
         return saving
 
     def _raise_if_cancelled(self) -> None:
-        if self.cancelled:
+        if self._link.cause and self.cancelled:
             raise Cancelled(self._link.cause)
 
 
@@ -194,7 +199,7 @@ class _Saving:
         if not error:
             self._job.saved = self._data
         self._job._raise_if_cancelled()
-        if error:
+        if error and not self._job._link.is_withdrawn:
             raise error
 
     def __await__(self) -> Generator[Any]:

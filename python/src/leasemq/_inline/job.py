@@ -63,7 +63,10 @@ class InlineJob:
     def cancel(self) -> bool:
         if not self.has_ended:
             self.state, self._error = "cancelled", "a client or an operator withdrew it"
-            if self.attempt:
+            if self.attempt and self.attempt.batch:
+                self.attempt.is_withdrawn = True
+                self.attempt.withdraw_from_batch()
+            elif self.attempt:
                 self.attempt.cause = "cancelled"
             self.steps.follow_state()
         return self.state == "cancelled"

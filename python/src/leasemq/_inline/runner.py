@@ -15,6 +15,7 @@ from .._errors import Error, Postpone
 from .._job import _in_event_loop, running_job
 from .._steps import Mistake, Stopped
 from .._worker import djangohooks
+from .._worker.batchentries import ListOfResults
 from .._worker.call import Attempt, Call, Ending
 from .._worker.errorgroups import CHOSEN_OUTCOMES
 from .._worker.eventloop import create_task, run_in_this_context, stop_tasks
@@ -69,6 +70,9 @@ class Runner:
     async def run(self, call: Call, blocking: bool) -> None:
         """Calls the function, reports the outcomes, and then raises what the test should see."""
         token = running_job.set(call.job)
+        if call.subscription.batch:
+            for attempt in call.attempts:
+                attempt.batch = call.attempts
         try:
             with _timeout(call.attempts[0]):
                 ending = await self._call(call, blocking)
@@ -122,7 +126,8 @@ class Runner:
         if isinstance(error, (*CHOSEN_OUTCOMES, Stopped)):
             return False
         # The test framework's own exceptions, such as that of pytest.fail, are not an Exception.
-        return self._raise_errors or isinstance(error, _LoopIsRunning) or not isinstance(error, Exception | SystemExit)
+        is_mistake = isinstance(error, _LoopIsRunning | ListOfResults)
+        return self._raise_errors or is_mistake or not isinstance(error, Exception | SystemExit)
 
     async def _run_hooks(self, hooks: Iterable[Callable[[], object]], blocking: bool) -> None:
         for hook in hooks:

@@ -7,12 +7,21 @@ from collections.abc import Mapping, Sequence
 
 from .._errors import Duplicate
 from .._job import Job
-from .._message import to_bytes
 from .errorgroups import choose
 
 
 class _InOrder(list[object]):
     """One entry for each job, in the order in which the handler has received the jobs."""
+
+
+class ListOfResults(TypeError):
+    """The entry of each job whose handler has returned its results in a list. It stops the worker."""
+
+    def __init__(self) -> None:
+        super().__init__(
+            "a batch handler has returned its results in a list, whose order may not be that of its jobs:"
+            " return a dict from each job to its result, as in dict(zip(jobs, results))"
+        )
 
 
 def arrange(returned: object, jobs: Sequence[Job], argument: Sequence[object], stores_results: bool) -> object:
@@ -23,7 +32,11 @@ def arrange(returned: object, jobs: Sequence[Job], argument: Sequence[object], s
     if isinstance(returned, Mapping):
         missing = "the dict that the batch handler has returned lacks this job; its keys must be the Job objects"
         return _InOrder(returned[job] if job in returned else TypeError(missing) for job in jobs)
-    if isinstance(returned, _InOrder) or not isinstance(returned, list | tuple) or len(returned) != len(jobs):
+    if isinstance(returned, _InOrder) or not isinstance(returned, list | tuple):
+        return returned
+    if any(_has_result(entry, stores_results) for entry in returned):
+        return _InOrder(ListOfResults() for _ in jobs)
+    if len(returned) != len(jobs):
         return returned
     # A filter in place can also leave a moved job at its old index.
     elsewhere = {id(job) for i, job in enumerate(argument) if i >= len(jobs) or job is not jobs[i]}
@@ -32,7 +45,7 @@ def arrange(returned: object, jobs: Sequence[Job], argument: Sequence[object], s
         for i, job in enumerate(jobs)
         if i >= len(argument) or argument[i] is not job or id(job) in elsewhere
     ]
-    if len({_effect(entry, stores_results) for entry in moved}) > 1:
+    if len({_effect(entry) for entry in moved}) > 1:
         text = (
             "the batch handler has filtered or reordered its jobs, so it is unknown to which of them the entries of"
             " its list belong: return a dict from each job to its entry"
@@ -41,14 +54,19 @@ def arrange(returned: object, jobs: Sequence[Job], argument: Sequence[object], s
     return returned
 
 
-def _effect(entry: object, stores_results: bool) -> object:
+def _has_result(entry: object, stores_results: bool) -> bool:
+    error = error_of_entry(entry)
+    if isinstance(error, Duplicate):
+        return error.result is not None
+    return stores_results and error is None and entry is not None
+
+
+def _effect(entry: object) -> object:
     """Returns a value that is equal for entries which can be exchanged."""
     error = error_of_entry(entry)
+    if error is None or isinstance(error, Duplicate):
+        return None
     try:
-        if isinstance(error, Duplicate):
-            return None if error.result is None else to_bytes("the result", error.result)
-        if error is None:
-            return to_bytes("the result", entry) if stores_results else None
         return type(error), str(error), getattr(error, "delay_ms", None)
     except Exception:
         return id(entry)

@@ -28,7 +28,7 @@ from .._job import CopiedLink, Job, Link
 from .._message import to_bytes
 from .._steps import Retrying, StepChannel, Steps, Stopped
 from . import errorplace
-from .batchentries import arrange, error_of_entry, unfinished
+from .batchentries import ListOfResults, arrange, error_of_entry, unfinished
 from .channel import decode_job
 from .errorgroups import choose, first_unexpected, reason_of, unlink_from_group
 
@@ -46,6 +46,11 @@ _TASK_ADVICE = (
     " Programs that run different tasks need different topics"
 )
 _ARGUMENTS_ADVICE = "Otherwise, the sender's arguments do not fit the task: correct the sender, and cancel the job"
+
+_RETURNED_NONE = (
+    "a batch handler has seen a cancelled job and returned None, so the other jobs run again."
+    " If they are done, return a dict from each of them to its entry"
+)
 
 _FINISHED_JOB = Job(b"")
 
@@ -75,6 +80,7 @@ class Attempt(Link):
         if self.task.has_steps if self.task else subscription.has_steps:
             self.steps = Steps(channel, line, self.job, self.task.step_retries if self.task else None)
         self.call: Call | None = None
+        self.batch: Sequence[Attempt] = ()  # the jobs with which it has left a BatchQueue
         self.interrupt: Callable[[], object] | None = None  # cancels the job's asyncio task, from any thread
         self.timeout_text = ""  # set if the job has to stop because it is too slow, which counts as a failure
         self._timeout_place: dict[str, object] = {}
@@ -94,6 +100,8 @@ class Attempt(Link):
         self._channel.write({"type": "progress", "job": self.number, "note": _shorten(note)})
 
     def emit(self, data: bytes) -> None:
+        if self.is_withdrawn:
+            return
         if self.held_output is not None:
             self.held_output += data[: MAX_OUTPUT_BYTES + 1 - len(self.held_output)]  # one more byte marks the cut
             self.progress(self._note)
@@ -123,6 +131,15 @@ class Attempt(Link):
         if interrupt := self.interrupt:
             interrupt()
 
+    def withdraw_from_batch(self) -> None:
+        """Stops the batch of a withdrawn job if no other job needs it. Otherwise the process may outlast the job."""
+        batch = self.batch
+        if all(attempt.is_withdrawn for attempt in batch):
+            for attempt in batch:
+                attempt.stop("cancelled")
+        else:
+            self._channel.write({"type": "progress", "job": self.number, "note": "", "batch_continues": True})
+
     def _name(self) -> str:
         return f"attempt {self.job.attempt} of job {self.job.id}" + (f" of {self.task}" if self.task else "")
 
@@ -131,12 +148,14 @@ class Attempt(Link):
 
     def release(self) -> None:
         """Ends the reference cycles of a job that has its outcome. They would keep its body and its error in memory."""
-        self.job, self.call, self.returned_error = _FINISHED_JOB, None, None
+        self.job, self.call, self.returned_error, self.batch = _FINISHED_JOB, None, None, ()
         if self.steps:
             self.steps.release()
 
     def report(self, error: BaseException | None, result: object) -> None:
         """Writes the outcome for the exception that the handler has raised, or for None if it has returned result."""
+        if self.is_withdrawn:
+            self.cause, error = "cancelled", Cancelled("cancelled")
         if held := self.held_output:
             self.held_output = None
             self.emit(bytes(held))
@@ -167,6 +186,8 @@ class Attempt(Link):
     def _outcome(self, error: BaseException | None) -> dict[str, object]:
         if isinstance(error, Postpone):
             return {"type": "postpone", "delay_ms": error.delay_ms}
+        if isinstance(error, ListOfResults):
+            return {"type": "postpone", "delay_ms": 0}
         if isinstance(error, Stopped):  # leasemq work knows the reason, which overrides this outcome
             return {"type": "postpone"}
         if isinstance(error, Reject):
@@ -380,8 +401,12 @@ class Call:
         result, error = ending.result, ending.error
         if not self.subscription.batch:
             return [unfinished(result) if error is None else error]
-        stopped = isinstance(error, Cancelled | asyncio.CancelledError) and any(a.cause for a in self.attempts)
+        has_cause = any(a.cause for a in self.attempts)
+        was_told = has_cause or any(a.is_withdrawn for a in self.attempts)
+        stopped = isinstance(error, Cancelled | asyncio.CancelledError) and was_told
         gave_up = result is None and error is None and any(a.noticed for a in self.attempts)
+        if gave_up and not has_cause:
+            _log_error(logging.WARNING, None, _RETURNED_NONE, log=_worker_log)
         if stopped or gave_up or self.interrupted:
             # The batch was cut short for some jobs. The others are released without a failure.
             return [Cancelled(attempt.cause) if attempt.cause else Postpone(0) for attempt in self.attempts]
@@ -392,7 +417,8 @@ class Call:
         if result is None:
             return [error] * count
         if isinstance(result, list | tuple) and len(result) == count:
-            return [error_of_entry(entry) for entry in result]
+            pairs = zip(self.attempts, result, strict=True)
+            return [None if attempt.is_withdrawn else error_of_entry(entry) for attempt, entry in pairs]
         got = f"{len(result)} entries" if isinstance(result, list | tuple) else f"a {type(result).__name__}"
         return [
             TypeError(f"a batch handler must return None, a dict or a list with {count} entries, not {got}")

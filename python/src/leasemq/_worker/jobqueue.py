@@ -75,7 +75,7 @@ class BatchQueue:
             deadline = None
             while not self._closed:
                 if self._isolated:
-                    return [self._isolated.popleft()]
+                    return _as_batch([self._isolated.popleft()])
                 if not self._jobs:
                     deadline = None
                     self._changed.wait()
@@ -83,7 +83,7 @@ class BatchQueue:
                 now = time.monotonic()
                 deadline = deadline or now + self._batch.wait_seconds
                 if len(self._jobs) >= self._batch.size or now >= deadline:
-                    return [self._jobs.popleft() for _ in range(min(len(self._jobs), self._batch.size))]
+                    return _as_batch([self._jobs.popleft() for _ in range(min(len(self._jobs), self._batch.size))])
                 self._changed.wait(deadline - now)
             return []
 
@@ -91,3 +91,10 @@ class BatchQueue:
         with self._changed:
             self._closed = True
             self._changed.notify()
+
+
+def _as_batch(attempts: list[Attempt]) -> list[Attempt]:
+    """Runs under the queue's lock, so that a job which BatchQueue.remove does not find knows its batch."""
+    for attempt in attempts:
+        attempt.batch = attempts
+    return attempts

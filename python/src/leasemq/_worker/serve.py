@@ -24,6 +24,7 @@ from .._errors import Cancelled, Postpone
 from .._green import has_green_threads
 from .._job import running_job
 from . import djangohooks, errorplace, process
+from .batchentries import ListOfResults
 from .call import Attempt, Call, Ending
 from .channel import Channel
 from .eventloop import EventLoop
@@ -188,10 +189,15 @@ class _Worker:
 
     def _cancel(self, line: dict[str, Any]) -> None:
         if attempt := self._attempts.get(line["job"]):
-            attempt.stop(line["cause"], line["error"] if line.get("timed_out") else "")
             queue = self._queues.get(attempt.subscription)
+            if isinstance(queue, BatchQueue) and line["cause"] == "cancelled":
+                attempt.is_withdrawn = True
+            else:
+                attempt.stop(line["cause"], line["error"] if line.get("timed_out") else "")
             if isinstance(queue, BatchQueue) and queue.remove(attempt):
                 self._report(attempt, Cancelled(attempt.cause))
+            elif attempt.is_withdrawn:
+                attempt.withdraw_from_batch()
 
     def _serve_queue(self, subscription: Subscription) -> None:
         for attempts in self._queues[subscription].calls():
@@ -215,6 +221,8 @@ class _Worker:
 
     def _report_all(self, call: Call, ending: Ending) -> None:
         if errors := call.errors(ending):
+            if mistake := next((error for error in errors if isinstance(error, ListOfResults)), None):
+                self._channel.write({"type": "retire", "error": str(mistake)})  # every further batch would end alike
             for i, attempt in enumerate(call.attempts):
                 self._report(attempt, errors[i], call.result(ending, i))
             return
@@ -225,7 +233,7 @@ class _Worker:
             self._report(attempt, Postpone(0))
         queue.isolate(alone)
         for attempt in alone:
-            if attempt.cause and queue.remove(attempt):
+            if (attempt.cause or attempt.is_withdrawn) and queue.remove(attempt):
                 self._report(attempt, Cancelled(attempt.cause))
 
     def _report(self, attempt: Attempt, error: BaseException | None, result: object = None) -> None:
