@@ -45,7 +45,7 @@
 // therefore unaffected by gnet's rules for the lifetime of peeked slices, and waiting frames can be retried without new
 // input from the network.
 //
-// # Hazards of gnet v2.9.7
+// # Hazards of gnet v2.10.2
 //
 // These were found by measurement or in gnet's source. Each has a test.
 //
