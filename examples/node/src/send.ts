@@ -1,6 +1,6 @@
 // Sends a text to the topic "texts", prints the job's output as it arrives, and then its result. Ctrl-C cancels the job.
 
-import { Sender } from "./leasemq-http.js";
+import { Sender } from "./leasemq-http.ts";
 
 async function main(text: string): Promise<void> {
   const sender = new Sender({

@@ -1,7 +1,7 @@
 // A worker that shouts a text, one word at a time. Run it with: leasemq work --persistent -- npm start
 
 import { setTimeout as sleep } from "node:timers/promises";
-import { type Job, Reject, work } from "./leasemq-work.js";
+import { type Job, Reject, work } from "./leasemq-work.ts";
 
 const WORD_MS = 200; // stands in for real work, such as a call to a language model
 

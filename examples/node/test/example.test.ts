@@ -7,10 +7,10 @@ import { createServer, type IncomingMessage, request, type ServerResponse } from
 import type { AddressInfo } from "node:net";
 import { buffer } from "node:stream/consumers";
 import { after, before, describe, type TestContext, test } from "node:test";
-import { Sender } from "../src/leasemq-http.js";
-import { Broker } from "./harness.js";
+import { Sender } from "../src/leasemq-http.ts";
+import { Broker } from "./harness.ts";
 
-const SEND = [process.execPath, "dist/src/send.js"];
+const SEND = [process.execPath, "src/send.ts"];
 
 describe("with the Node.js worker", () => {
   const broker = new Broker();

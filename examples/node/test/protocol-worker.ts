@@ -2,7 +2,7 @@
 // shows that the handlers before it have stopped.
 
 import { once } from "node:events";
-import { type Handler, type Job, Postpone, work } from "../src/leasemq-work.js";
+import { type Handler, type Job, Postpone, work } from "../src/leasemq-work.ts";
 
 let previous: Job | undefined;
 

@@ -2,10 +2,10 @@
 
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
-import { type JobRef, type OutputEvent, Sender } from "../src/leasemq-http.js";
-import { Broker, type Program } from "./harness.js";
+import { type JobRef, type OutputEvent, Sender } from "../src/leasemq-http.ts";
+import { Broker, type Program } from "./harness.ts";
 
-const WORKER = [process.execPath, "--enable-source-maps", "dist/test/protocol-worker.js"];
+const WORKER = [process.execPath, "test/protocol-worker.ts"];
 
 describe("the worker's protocol", () => {
   const broker = new Broker();

@@ -1,6 +1,6 @@
 // The worker of subscription.test.ts, which states retries, priorities and schedules.
 
-import { work } from "../src/leasemq-work.js";
+import { work } from "../src/leasemq-work.ts";
 
 await work(
   {

@@ -2,8 +2,8 @@
 
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
-import { Sender } from "../src/leasemq-http.js";
-import { Broker, type Program } from "./harness.js";
+import { Sender } from "../src/leasemq-http.ts";
+import { Broker, type Program } from "./harness.ts";
 
 describe("a subscription", () => {
   const broker = new Broker();
@@ -15,7 +15,7 @@ describe("a subscription", () => {
   before(async () => {
     await broker.start();
     sender = new Sender({ urls: [broker.url] });
-    worker = await broker.work(process.execPath, "dist/test/stating-worker.js");
+    worker = await broker.work(process.execPath, "test/stating-worker.ts");
     await worker.prints(/^tick /m); // the topic and the schedules exist now
   });
   after(() => broker.stop());

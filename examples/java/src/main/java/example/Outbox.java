@@ -1,15 +1,17 @@
 package example;
 
-import com.fasterxml.jackson.core.JsonProcessingException;
-import com.fasterxml.jackson.databind.ObjectMapper;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.HashMap;
 import java.util.Map;
+import tools.jackson.core.JacksonException;
+import tools.jackson.databind.SerializationFeature;
+import tools.jackson.databind.json.JsonMapper;
 
 /** Sends jobs within database transactions (docs/outbox.md). */
 public final class Outbox {
-    private static final ObjectMapper JSON = new ObjectMapper();
+    // By default, Jackson would write {} for a body whose fields it cannot see.
+    private static final JsonMapper JSON = JsonMapper.builder().enable(SerializationFeature.FAIL_ON_EMPTY_BEANS).build();
 
     private Outbox() {}
 
@@ -37,7 +39,7 @@ public final class Outbox {
         }
         try {
             return JSON.writeValueAsString(fields);
-        } catch (JsonProcessingException e) {
+        } catch (JacksonException e) {
             throw new IllegalArgumentException("the message is not JSON", e);
         }
     }

@@ -2,7 +2,6 @@ package example;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
-import com.fasterxml.jackson.databind.ObjectMapper;
 import java.io.IOException;
 import java.net.URI;
 import java.net.URLDecoder;
@@ -21,6 +20,7 @@ import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import java.util.regex.Pattern;
+import tools.jackson.databind.json.JsonMapper;
 
 /**
  * A client for the broker's HTTP API (docs/http-api.md). Each call is repeated, at the next node, for up to a minute
@@ -53,7 +53,7 @@ public final class Sender {
     private static final long MAX_BACK_OFF_MS = 5_000;
     private static final String RESULT_WAIT = "30s";
     private static final Pattern GROUP_IN_LOCATION = Pattern.compile("/topics/[^/]+/groups/([^/]+)/messages/");
-    private static final ObjectMapper JSON = new ObjectMapper();
+    private static final JsonMapper JSON = new JsonMapper();
 
     private final HttpClient http = HttpClient.newBuilder()
             .version(HttpClient.Version.HTTP_1_1)
@@ -93,7 +93,7 @@ public final class Sender {
         // Location names the topic's only group, which a wait needs once another group reads the topic too.
         var location = GROUP_IN_LOCATION.matcher(response.headers().firstValue("Location").orElse(""));
         String group = location.find() ? URLDecoder.decode(location.group(1), UTF_8) : null;
-        return new JobRef(topic, JSON.readTree(response.body()).required("id").asText(), group);
+        return new JobRef(topic, JSON.readTree(response.body()).required("id").asString(), group);
     }
 
     /**

@@ -2,12 +2,6 @@ package example;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
-import com.fasterxml.jackson.core.JsonFactory;
-import com.fasterxml.jackson.core.JsonProcessingException;
-import com.fasterxml.jackson.core.StreamReadConstraints;
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.ObjectMapper;
-import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.PrintWriter;
@@ -22,6 +16,13 @@ import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
+import tools.jackson.core.JacksonException;
+import tools.jackson.core.StreamReadConstraints;
+import tools.jackson.core.json.JsonFactory;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.SerializationFeature;
+import tools.jackson.databind.json.JsonMapper;
+import tools.jackson.databind.node.ObjectNode;
 
 /** The worker's side of the protocol of {@code leasemq work --persistent} (docs/reference/work-protocol.md). */
 public final class Worker {
@@ -50,9 +51,13 @@ public final class Worker {
     private static final int TRACEBACK_PART_CHARS = 4000;
 
     // A decompressed body can be longer than the strings that Jackson accepts by default.
-    private static final ObjectMapper JSON = new ObjectMapper(JsonFactory.builder()
+    private static final JsonFactory FACTORY = JsonFactory.builder()
             .streamReadConstraints(StreamReadConstraints.builder().maxStringLength(Integer.MAX_VALUE).build())
-            .build());
+            .build();
+
+    // By default, Jackson would write {} for a result whose fields it cannot see.
+    private static final JsonMapper JSON =
+            JsonMapper.builder(FACTORY).enable(SerializationFeature.FAIL_ON_EMPTY_BEANS).build();
 
     private final SocketChannel socket;
     private final Handler handler;
@@ -91,7 +96,7 @@ public final class Worker {
             var lines = new BufferedReader(Channels.newReader(socket, UTF_8));
             for (String text = lines.readLine(); text != null; text = lines.readLine()) {
                 JsonNode line = JSON.readTree(text);
-                switch (line.path("type").asText()) {
+                switch (line.path("type").asString()) {
                     case "job" -> start(new Job(line));
                     case "cancel" -> {
                         Job job = jobs.get(line.path("job").asLong());
@@ -116,10 +121,7 @@ public final class Worker {
         handlers.execute(job::run);
     }
 
-    /**
-     * Queues a line. It goes to the channel itself: on JDK 17, a stream from {@link Channels#newOutputStream} blocks for
-     * as long as another thread waits for input on the same channel.
-     */
+    /** Queues a line for the thread that writes to the socket. */
     private void write(JsonNode line) {
         ByteBuffer bytes = UTF_8.encode(line + "\n");
         writer.execute(() -> {
@@ -150,7 +152,7 @@ public final class Worker {
 
         /** Returns the message id, which is the same in every attempt. */
         public String id() {
-            return line.path("id").asText();
+            return line.path("id").asString();
         }
 
         /** Returns the number of deliveries, including this one. */
@@ -160,7 +162,7 @@ public final class Worker {
 
         /** Returns the fencing token, which is higher for each attempt. */
         public long token() {
-            return Long.parseLong(line.path("token").asText());
+            return Long.parseLong(line.path("token").asString());
         }
 
         /** Returns the tag that the sender set, or an empty string. */
@@ -188,9 +190,9 @@ public final class Worker {
         private byte[] bytes(String field) {
             JsonNode base64 = line.get(field + "_base64");
             if (base64 != null) {
-                return Base64.getDecoder().decode(base64.asText());
+                return Base64.getDecoder().decode(base64.asString());
             }
-            return line.path(field).asText().getBytes(UTF_8);
+            return line.path(field).asString().getBytes(UTF_8);
         }
 
         private synchronized void cancel() {
@@ -238,7 +240,7 @@ public final class Worker {
             try {
                 // A tree would turn the BigDecimal 100.00 into 1E+2, and could fail later, when the line is written.
                 return done.put("result", result instanceof String text ? text : JSON.writeValueAsString(result));
-            } catch (JsonProcessingException | StackOverflowError e) { // the work is done, so the job must not run again
+            } catch (JacksonException | StackOverflowError e) { // the work is done, so the job must not run again
                 return done.put("result_error", cut("the result is not JSON: " + e.getMessage(), MAX_ERROR_CHARS));
             }
         }

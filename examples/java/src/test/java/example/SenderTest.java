@@ -4,7 +4,6 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
-import com.fasterxml.jackson.databind.ObjectMapper;
 import com.sun.net.httpserver.HttpServer;
 import java.net.InetAddress;
 import java.net.InetSocketAddress;
@@ -16,6 +15,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CopyOnWriteArrayList;
 import org.junit.jupiter.api.Test;
+import tools.jackson.databind.json.JsonMapper;
 
 final class SenderTest extends WithBroker {
     private static final byte[] BODY = "hello".getBytes(UTF_8);
@@ -29,7 +29,7 @@ final class SenderTest extends WithBroker {
                 var forwarded = URI.create(url + exchange.getRequestURI()).toURL().openConnection();
                 forwarded.setDoOutput(true);
                 exchange.getRequestBody().transferTo(forwarded.getOutputStream());
-                storedIds.add(new ObjectMapper().readTree(forwarded.getInputStream()).required("id").asText());
+                storedIds.add(new JsonMapper().readTree(forwarded.getInputStream()).required("id").asString());
                 if (storedIds.size() == 1) {
                     exchange.sendResponseHeaders(504, -1);
                 }
@@ -49,7 +49,7 @@ final class SenderTest extends WithBroker {
     void aSendPassesItsParameters() throws Exception {
         String id = sender.send("texts", "key", BODY, Map.of("tag", "a&b c")).id();
         String shown = run("leasemq", "message", "show", id, "-o", "json").awaitExit(0);
-        assertEquals("a&b c", new ObjectMapper().readTree(shown).path("tag").asText(), shown);
+        assertEquals("a&b c", new JsonMapper().readTree(shown).path("tag").asString(), shown);
     }
 
     @Test
