@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/big"
 	"slices"
 	"strconv"
 	"strings"
@@ -260,23 +261,26 @@ func flagError(c *cobra.Command, err error) error {
 		if value.GetFlag().Name == "addr" {
 			given = withoutPassword(given)
 		}
-		return fmt.Errorf("invalid argument %q for --%s: %w", given, value.GetFlag().Name, whyInvalid(value.GetFlag(), value.Unwrap()))
+		return fmt.Errorf("invalid argument %q for --%s: %w", given, value.GetFlag().Name, whyInvalid(value.GetFlag(), given, value.Unwrap()))
 	}
 	return err
 }
 
-// whyInvalid replaces a strconv error from a flag's Set method with a description of the valid values.
-func whyInvalid(f *pflag.Flag, err error) error {
-	number, ok := errors.AsType[*strconv.NumError](err)
+// whyInvalid replaces a number's or a switch's error from a flag's Set method with a description of the valid values.
+func whyInvalid(f *pflag.Flag, value string, err error) error {
+	_, fromStrconv := errors.AsType[*strconv.NumError](err)
+	_, isInteger := new(big.Int).SetString(value, 0)
+	// The error of pflag's own integers has no type, and is the same for a number that is out of range.
+	fromPflag := strings.HasSuffix(err.Error(), " integer")
 	switch {
-	case !ok:
-		return err
 	case f.Value.Type() == "bool":
 		return errors.New("true or false is needed")
-	case errors.Is(number, strconv.ErrRange):
+	case errors.Is(err, strconv.ErrRange) || fromPflag && isInteger:
 		return errors.New("the number is out of range")
+	case fromStrconv || fromPflag:
+		return errors.New("a whole number, like 8, is needed")
 	}
-	return errors.New("a whole number, like 8, is needed")
+	return err
 }
 
 // atLeastOne returns a usage error if the flag was given and its value n is less than 1.

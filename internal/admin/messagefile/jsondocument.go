@@ -61,6 +61,9 @@ func (d *jsonDocument) unended(err error) error {
 	if errors.Is(err, io.ErrUnexpectedEOF) || err == io.EOF && d.array {
 		return errors.New("the JSON value that begins here does not end")
 	}
+	if d.array && err.Error() == "unexpected end of JSON input" { // More has met the end, and Decode repeats its error
+		return errors.New("the JSON array does not end")
+	}
 	return withoutGoTerms(err, d.options)
 }
 

@@ -19,7 +19,7 @@ func read(t *testing.T, text string) *Values {
 	flags.String("metrics-token-file", "", "no secret")
 	flags.StringSlice("hosts", []string{"a"}, "a list")
 	flags.Bool("fast", false, "a switch")
-	v := New(flags, func(_ *pflag.Flag, err error) error { return err })
+	v := New(flags, func(_ *pflag.Flag, _ string, err error) error { return err })
 	path := filepath.Join(t.TempDir(), "settings.yaml")
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)

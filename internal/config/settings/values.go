@@ -50,12 +50,12 @@ type Values struct {
 	File     string         // the path that ReadFile has read, or ""
 	Mistakes []Mistake
 
-	explain func(*pflag.Flag, error) error
+	explain func(f *pflag.Flag, value string, err error) error
 	origins map[string]Origin // by name, or by SECTION.NAME
 }
 
 // New returns the defaults of flags. explain rewords an error of a flag's Set method for the user.
-func New(flags *pflag.FlagSet, explain func(*pflag.Flag, error) error) *Values {
+func New(flags *pflag.FlagSet, explain func(f *pflag.Flag, value string, err error) error) *Values {
 	return &Values{Flags: flags, explain: explain, origins: map[string]Origin{}}
 }
 
@@ -130,7 +130,7 @@ func (v *Values) setOne(f *pflag.Flag, text string, from Origin) error {
 		set = list.Append
 	}
 	if err := set(text); err != nil {
-		return v.explain(f, err)
+		return v.explain(f, text, err)
 	}
 	if _, ok := f.Value.(Section); ok {
 		for one := range strings.SplitSeq(text, ",") {
