@@ -8,12 +8,9 @@ import subprocess
 import sys
 from datetime import UTC, datetime, timedelta
 
+import django
 import pytest
 from conftest import PATIENCE, code_blocks, wait_for
-
-pytest.importorskip("django.tasks", reason="Django 6.0 needs Python 3.12")
-
-import django
 from django.conf import settings
 from django.core import checks
 from django.core.management import CommandError, call_command

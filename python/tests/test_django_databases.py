@@ -226,7 +226,6 @@ print(report["revenue_cents"])
 
 
 def test_the_example(project, postgres, read_stderr):
-    pytest.importorskip("django.tasks", reason="Django 6.0 needs Python 3.12")
     import psycopg
 
     example = shutil.copytree(ROOT / "examples/django", project.directory / "example")

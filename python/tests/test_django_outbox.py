@@ -14,8 +14,6 @@ from test_django_databases import SQLITE, postgres  # noqa: F401
 
 import leasemq
 
-pytest.importorskip("django.tasks", reason="Django 6.0 needs Python 3.12")
-
 FILES = {
     "shop/__init__.py": "",
     "shop/tasks.py": """

@@ -1,7 +1,6 @@
 """Task groups, lazy annotations, process pools and background tasks in handlers."""
 
 import json
-import sys
 
 import pytest
 from conftest import both_kinds
@@ -9,7 +8,6 @@ from conftest import both_kinds
 import leasemq
 
 
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="asyncio.TaskGroup needs Python 3.11")
 @both_kinds
 def test_an_exception_in_a_task_group_keeps_its_meaning(project, sender, kind, wait):
     project.group("--max-failures", "2")
@@ -59,7 +57,6 @@ def test_an_exception_in_a_task_group_keeps_its_meaning(project, sender, kind, w
         assert other in project.broker.run("message", "show", sent[key].id)
 
 
-@pytest.mark.skipif(sys.version_info < (3, 14), reason="annotations are lazy since Python 3.14")
 def test_an_annotation_need_not_exist_at_run_time():
     source = """
 from typing import TYPE_CHECKING

@@ -105,9 +105,6 @@ def assert_nothing_is_kept(project):
 def test_a_failed_job_frees_its_variables_without_the_garbage_collector(project, sender, kind, wait):
     project.group("--max-failures", "1")
     project.write(f"""{LEAK_CHECK}
-        if sys.version_info < (3, 11):
-            from exceptiongroup import ExceptionGroup
-
         @app.handler("t", group="g")
         {kind} handle(job):
             large = allocate()

@@ -58,9 +58,9 @@ def test_a_send_replaces_a_delayed_job(broker, sender):
         sender.send("t", "x", replace=True)
 
 
-def test_a_broker_before_0_10_is_refused_at_once(broker, monkeypatch):
-    # The broker grants only the features that it is asked for, and version 0.9 lacks this one.
-    monkeypatch.setattr("leasemq._sender.connection._FEATURES", _FEATURES & ~wire.FEATURE_SITES)
+def test_a_broker_before_0_11_is_refused_at_once(broker, monkeypatch):
+    # The broker grants only the features that it is asked for, and version 0.10 lacks this one.
+    monkeypatch.setattr("leasemq._sender.connection._FEATURES", _FEATURES & ~wire.FEATURE_SHARD_LIST)
     with leasemq.Sender(broker.addr, timeout="10m") as sender:
         for call in (lambda: sender.send("t", "x"), lambda: sender.status(topic="t", unique_key="k")):
             with pytest.raises(leasemq.Refused, match="upgrade the broker") as error:
@@ -366,7 +366,7 @@ sender.send("t", "before")
 (thread,) = set(threading.enumerate()) - {{threading.main_thread()}}
 while (frame := sys._current_frames().get(thread.ident)) and frame.f_code.co_name != "wait":
     time.sleep(0.001)
-# Since Python 3.13, the interpreter keeps pointers into the stack of a waiting thread, and a fork in C does not clear
+# The interpreter keeps pointers into the stack of a waiting thread, and a fork in C does not clear
 # them. A larger size keeps the child's thread from reusing that stack.
 threading.stack_size(32 << 20)
 child = {fork}()

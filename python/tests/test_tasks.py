@@ -489,7 +489,7 @@ def test_go_python_and_curl_call_each_other(tmp_path):
 
 TYPED = """
     from dataclasses import dataclass
-    from typing_extensions import assert_type
+    from typing import assert_type
     import leasemq
 
     app = leasemq.App()

@@ -330,10 +330,7 @@ def _new_adapter(fields: dict[str, Any], config: pydantic.ConfigDict) -> pydanti
 
 def _new_validator(schema: core_schema.CoreSchema) -> SchemaValidator:
     new: Any = partial(SchemaValidator, schema, typing.cast(core_schema.CoreConfig, _CONFIG))
-    try:
-        validator: SchemaValidator = new(_use_prebuilt=False)  # otherwise a model keeps the validator of its class
-    except TypeError:  # an older pydantic
-        validator = new()
+    validator: SchemaValidator = new(_use_prebuilt=False)  # otherwise a model keeps the validator of its class
     return validator
 
 

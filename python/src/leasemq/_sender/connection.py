@@ -41,8 +41,8 @@ _FEATURES = (
     | wire.FEATURE_MEMORY_HOLD
     | wire.FEATURE_HOLDUP_REASONS
 )
-# The literal has the features that every broker of version 0.10 grants, so that a later feature is never required.
-_REQUIRED_FEATURES = _FEATURES & 0x7DF6_B6DE_D8F7_F7FF
+# A broker of version 0.11 grants these on every connection. The others depend on its situation.
+_REQUIRED_FEATURES = _FEATURES & ~(wire.FEATURE_LOGIN | wire.FEATURE_CLUSTER | wire.FEATURE_RELAYED)
 
 # A frozen node neither refuses nor closes connections. These limits keep a fail-over below 3 s.
 _NEXT_ADDRESS_SECONDS = 0.5
@@ -121,7 +121,7 @@ class Connection:
             answers: dict[Endpoint, Connection] = {}
             while untried and not (answers and self._home.is_decided(search)):
                 endpoint, other = untried.pop(0), Connection(self._home)
-                unused.callback(other.close)  # in Python 3.15, enter_context imports, which fails at the exit
+                unused.callback(other.close)  # enter_context imports, which fails at the exit
                 if other._try(endpoint, search, context, name, patience):
                     answers[endpoint] = other
             if any(isinstance(error, TimeoutError) for error in search.errors.values()):
@@ -184,7 +184,7 @@ class Connection:
         answer = self.call(wire.HELLO, _hello_request(), timeout)
         self.limits, self._epoch = wire.parse_hello(answer), wire.parse_hello_epoch(answer)
         if _REQUIRED_FEATURES & ~self.limits.features:
-            advice = "this client needs a broker of version 0.10 or later: upgrade the broker"
+            advice = "this client needs a broker of version 0.11 or later: upgrade the broker"
             raise StatusError(Status.UNSUPPORTED, advice)
         if (expected := self._home.shard) and (stated := wire.parse_hello_shard(answer)) not in ("", expected):
             raise ProtocolError(f"wrong shard: the address of shard {expected} leads to shard {stated!r}")

@@ -146,8 +146,8 @@ def _decode_rare_fields(line: dict[str, Any], job: Job) -> None:
     job.tag = _text_field(line, "tag", "tag_base64")
     for name, value in line.get("properties_base64", {}).items():
         job.properties[_text_from_base64(name)] = _text_from_base64(value)
-    if "tick" in line:  # before Python 3.11, fromisoformat does not accept "Z"
-        job.tick = datetime.fromisoformat(line["tick"].replace("Z", "+00:00"))
+    if "tick" in line:
+        job.tick = datetime.fromisoformat(line["tick"])
     job.is_last_attempt = line.get("last_attempt", False)
     job.saved = _bytes_field(line, "checkpoint", "checkpoint_base64")
 

@@ -44,7 +44,6 @@ def first_unexpected(error: BaseException) -> BaseException:
 
 
 def _members(error: BaseException) -> list[BaseException]:
-    # Before Python 3.11, the class comes from the package exceptiongroup.
-    if not any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__):
+    if not isinstance(error, BaseExceptionGroup):
         return [error]
-    return [member for inner in error.exceptions for member in _members(inner)]  # type: ignore[attr-defined]
+    return [member for inner in error.exceptions for member in _members(inner)]

@@ -35,9 +35,9 @@ _SWITCHES = ("--until-empty", "--behind-proxy", "--persistent", "--tls")
 
 _REQUIRED_FEATURES = frozenset(
     {"rules", "retire", "result", "output", "fail_delay", "priorities", "schedules", "retries", "tasks", "timeouts"}
-    | {"last_attempt", "stack", "steps", "step_recovery", "step_branches", "unique_until"}
+    | {"last_attempt", "stack", "steps", "step_recovery", "step_branches", "unique_until", "unique_rules"}
 )
-"""The features of ``leasemq work`` in version 0.9. Version 0.10 adds strict_unique, and later ones unique_rules."""
+"""The features of ``leasemq work`` in version 0.11 that this package uses."""
 
 
 def import_app(target: str) -> App:
@@ -132,8 +132,8 @@ def _restore_hidden_settings() -> dict[str, str]:
 
 def _check_binary() -> None:
     features = set(os.environ.pop("LEASEMQ_WORK_FEATURES", "").split(","))
-    if not _REQUIRED_FEATURES.issubset(features) or not features & {"strict_unique", "unique_rules"}:
-        raise UsageError("this package needs a leasemq binary of version 0.10 or later: upgrade the binary")
+    if not _REQUIRED_FEATURES.issubset(features):
+        raise UsageError("this package needs a leasemq binary of version 0.11 or later: upgrade the binary")
 
 
 def _prepare_child() -> None:

@@ -1,4 +1,4 @@
-"""The modules ``tasks`` of the installed apps. Unlike _tasks.py, this module also works with Django 5.2."""
+"""The modules ``tasks`` of the installed apps."""
 
 from __future__ import annotations
 

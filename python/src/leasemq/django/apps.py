@@ -2,7 +2,6 @@
 
 from importlib import import_module
 
-import django
 from django.apps import AppConfig
 
 
@@ -12,5 +11,4 @@ class LeasemqConfig(AppConfig):  # type: ignore[misc]
 
     def ready(self) -> None:
         # This import registers Django's check of TASKS. The first import by a view would come too late for that.
-        if django.VERSION >= (6, 0):
-            import_module("django.tasks")
+        import_module("django.tasks")

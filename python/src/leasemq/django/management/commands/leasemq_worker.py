@@ -14,6 +14,7 @@ from django.core.management.base import BaseCommand, CommandError, CommandParser
 from ...._app import App
 from ...._errors import BinaryNotFound
 from ...._worker import launch
+from ... import _worker
 from ..._modules import import_task_modules
 
 _NO_CALL_COMMAND = (
@@ -48,7 +49,7 @@ class Command(BaseCommand):  # type: ignore[misc]
     def handle(self, *, app: str | None, backend: str, queue: list[str], flags: list[str], **_: Any) -> None:
         def load() -> tuple[App, list[str]]:
             if app is None:
-                return _load_backend(backend, queue)
+                return _worker.load(backend, queue)
             if queue:
                 raise launch.UsageError("an App has no queues; use --topic with --app")
             import_task_modules()
@@ -69,13 +70,3 @@ def _is_launcher() -> bool:
         return False
     callers = {frame.f_globals.get("__name__") for frame, _ in traceback.walk_stack(sys._getframe())}
     return callers.isdisjoint(_TEST_RUNNERS_AND_SHELLS)
-
-
-def _load_backend(alias: str, queues: list[str]) -> tuple[App, list[str]]:
-    try:
-        from ..._worker import load
-    except ModuleNotFoundError as error:
-        if error.name != "django.tasks":
-            raise
-        raise launch.UsageError("Django's own tasks need Django 6.0; to run a leasemq.App, pass --app") from None
-    return load(alias, queues)
