@@ -101,7 +101,10 @@ func parseFlags(args []string, stdout io.Writer) (*config, error) {
 	f := pflag.NewFlagSet("leasemq-gateway", pflag.ContinueOnError)
 	f.SortFlags = false
 	f.SetOutput(io.Discard)
-	f.Usage = func() { fmt.Fprintf(stdout, usage, f.FlagUsagesWrapped(120)) }
+	f.Usage = func() {
+		switches.HideValues(f)
+		fmt.Fprintf(stdout, usage, f.FlagUsagesWrapped(120))
+	}
 	f.StringVar(&c.listen, "listen", "127.0.0.1:8081", "`HOST:PORT` on which to serve RocketMQ clients")
 	f.BoolVar(&c.listenAnywhere, "listen-anywhere", false,
 		"allow a --listen address that other machines can reach without access keys or TLS; for trusted networks only")
