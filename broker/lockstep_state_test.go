@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"fmt"
 	"slices"
 
 	"github.com/leasemq/leasemq/lease"
@@ -54,14 +53,9 @@ func (d *lockstep) awaitsTime(group string) bool {
 }
 
 func (d *lockstep) registerIfEnded(x *client) {
-	if d.isLive(x.session) {
-		return
+	if !d.isLive(x.session) {
+		d.replaceWorker(x)
 	}
-	d.serial++
-	req := protocol.RegisterRequest{Group: x.group, ConsumerID: x.consumer}
-	copy(req.Nonce[:], fmt.Sprint(d.serial))
-	d.register(x, req)
-	d.awaitIdle()
 }
 
 func (d *lockstep) drainSome(x *client, topic string) int {

@@ -90,6 +90,8 @@ func TestLockstep(t *testing.T) {
 		"pops that a limit holds back", "a pop that waited LIMIT_EXCEEDED", "pops while keys lag",
 		"key rules changed from false to true", "key rules changed from true to false", "key rules changed from true to true",
 		"suspects granted", "queues added", "messages in queues that were added", "messages whose key stays in its queue",
+		"losses cleared by a checkpoint from before a restart: true", "losses cleared by a checkpoint from before a restart: false",
+		"waits after crashes, random: true", "waits after crashes, random: false",
 		"checkpoint of an entry OK NONE", "a send repeated or refused: OK", "a send repeated or refused: LIMIT_EXCEEDED",
 	)
 }
@@ -386,6 +388,8 @@ func (d *lockstep) step() {
 		d.stepAck()
 	case p < 650:
 		d.stepChange()
+	case p < 655:
+		d.stepCrashLoop(one(d.rnd, d.clients...))
 	case p < 680:
 		d.stepKillWorker(one(d.rnd, d.clients...))
 	case p < 850:
@@ -458,6 +462,7 @@ func (d *lockstep) commit() {
 // awaitIdle waits until the broker has answered every waiting pop that the model expects it to answer. It checks those
 // answers in the order in which the broker decided them.
 func (d *lockstep) awaitIdle() {
+	d.observeCrashes()
 	for deadline := time.Now().Add(patience); ; d.await() { // parts of the index may have to be loaded
 		d.checkAnsweredPops()
 		late := d.m.overduePop()

@@ -241,7 +241,7 @@ func (m *model) checkpoint(s *modelSession, r modelReceipt, data []byte) protoco
 	case e.state != modelLeased:
 		return m.refuseEnded(e)
 	}
-	e.checkpoint = data
+	e.checkpoint, e.savedEpoch = data, m.epoch
 	return protocol.SettleResult{Status: protocol.OK, Token: r.token}
 }
 
@@ -255,15 +255,13 @@ func (d *lockstep) stepCheckpoint() {
 	if d.rnd.IntN(8) == 0 {
 		req.Data = nil
 	}
-	// A checkpoint after a loss clears the job's losses, which depends on a record of interruptions that the model lacks.
-	if r := d.receiptByBytes[string(req.Receipt)]; r.authentic && d.m.groups[r.group] != nil {
-		if _, e, _ := d.m.find(r); e != nil && e.counts.losses > 0 {
-			return
-		}
-	}
-	s, refusal := d.m.touchSession(session)
-	d.logf("session %x keeps %q", session, req.Data)
-	a := d.request(protocol.OpCheckpoint, &req)
+	d.checkpoint(&req)
+}
+
+func (d *lockstep) checkpoint(req *protocol.CheckpointRequest) {
+	s, refusal := d.m.touchSession(req.Session)
+	d.logf("session %x keeps %q", req.Session, req.Data)
+	a := d.request(protocol.OpCheckpoint, req)
 	if d.checkRefusal("checkpoint", a, refusal) {
 		return
 	}

@@ -153,12 +153,17 @@ func (d *lockstep) stepKillWorker(x *client) {
 		if d.isLive(x.session) {
 			d.pop(x, popRequest(x.session, topic, 4), false)
 		}
-		d.serial++
-		req := protocol.RegisterRequest{Group: x.group, ConsumerID: x.consumer}
-		copy(req.Nonce[:], fmt.Sprint(d.serial))
-		d.register(x, req)
-		d.awaitIdle()
+		d.replaceWorker(x)
 	}
+}
+
+// replaceWorker registers the successor of a worker that has died, which ends that worker's session.
+func (d *lockstep) replaceWorker(x *client) {
+	d.serial++
+	req := protocol.RegisterRequest{Group: x.group, ConsumerID: x.consumer}
+	copy(req.Nonce[:], fmt.Sprint(d.serial))
+	d.register(x, req)
+	d.awaitIdle()
 }
 
 // compareSuspects checks what LIST_BACKLOG says about the suspects of a row that has ready messages.

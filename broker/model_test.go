@@ -56,6 +56,11 @@ type model struct {
 	sessions    map[uint64]*modelSession
 	waitingPops []*modelPop // oldest first
 
+	// See model_interruptions_test.go.
+	crashes     map[modelCrashedJob]modelCrashes
+	randomWaits []modelRandomWait // that the test has yet to observe
+	cases       []string          // that the test has yet to count
+
 	// dueRefusals has the refusals that waiting pops must get, by request id.
 	dueRefusals map[uint64]modelRefusal
 
@@ -201,13 +206,15 @@ type modelEntry struct {
 	retried       bool   // the topic's limits keep it, as they keep a retried dead letter
 	wasDead       bool   // it was retried as a dead letter, so it has no start deadline
 	checkpoint    []byte
-	revoked       bool // if requeued: an operator or the broker has released its lease
-	stalled       bool // if revoked: because its handler was stalled
-	shortened     bool // if leased: its holder has made the deadline earlier
-	cancelled     bool // if leased: the message finishes when the lease ends
-	hasKey        bool // the broker has recorded its key; observed only after a change of the key rules
-	predatesOrder bool // it was unsettled when its group became ordered
-	workerLost    bool // its last attempt ended with its session, or expired while the session was absent
+	savedEpoch    uint32 // in which it got its checkpoint
+	lostWith      []byte // its checkpoint at its latest session loss
+	revoked       bool   // if requeued: an operator or the broker has released its lease
+	stalled       bool   // if revoked: because its handler was stalled
+	shortened     bool   // if leased: its holder has made the deadline earlier
+	cancelled     bool   // if leased: the message finishes when the lease ends
+	hasKey        bool   // the broker has recorded its key; observed only after a change of the key rules
+	predatesOrder bool   // it was unsettled when its group became ordered
+	workerLost    bool   // its last attempt ended with its session, or expired while the session was absent
 }
 
 // modelChange is the kind of a change. A repeated change must be of the same kind.
@@ -285,7 +292,7 @@ func newModel() *model {
 	return &model{
 		newestGrant: map[uint32]uint32{}, nextSub: 1, topics: map[string]*modelTopic{}, groups: map[string]*modelGroup{},
 		sessions: map[uint64]*modelSession{}, dueRefusals: map[uint64]modelRefusal{}, sent: map[[2]uint64]protocol.SendResult{},
-		forgottenUpTo: map[uint64]uint64{},
+		forgottenUpTo: map[uint64]uint64{}, crashes: map[modelCrashedJob]modelCrashes{},
 	}
 }
 
@@ -455,25 +462,27 @@ func (m *model) endSession(s *modelSession, why protocol.Reason) {
 	g.version++
 	alone := m.runsAlone(s.id)
 	for _, sub := range g.subs {
-		for _, e := range sub.entries {
+		for at, e := range sub.entries {
 			if e.state != modelLeased || e.session != s.id {
 				continue
 			}
 			if why == protocol.ReasonSessionExpired {
 				sub.sessionLostMs = m.nowMs
 			}
-			atMs := m.nowMs
+			job, atMs := modelCrashedJob{sub.id, at}, m.nowMs
 			if why != protocol.ReasonSessionLeft {
+				m.noteCrash(job, e)
 				if e.counts.losses > 0 {
 					atMs += g.backOffMs(e.counts.losses)
 				}
 				if g.countLoss(e, alone) {
 					m.makeDead(e, why)
+					delete(m.crashes, job)
 					e.workerLost = true
 					continue
 				}
 			}
-			m.requeue(e, why, atMs)
+			m.requeue(e, why, m.readyAfterCrash(job, e, atMs))
 			e.workerLost = true
 		}
 	}
@@ -511,20 +520,24 @@ func (m *model) tick(nowMs int64) {
 	}
 	for _, g := range m.groups {
 		for _, sub := range g.subs {
-			for _, e := range sub.entries {
+			for at, e := range sub.entries {
 				switch {
 				case e.state == modelRequeued && e.readyEvent == 0 && e.endMs <= nowMs:
 					e.readyEvent = m.event
 				case e.state == modelLeased && e.endMs <= nowMs:
 					m.sessions[e.session].expiredLeases++
-					absent := m.isAbsent(e.session)
-					if !absent {
+					job, absent := modelCrashedJob{sub.id, at}, m.isAbsent(e.session)
+					if absent {
+						m.noteCrash(job, e)
+					} else {
 						e.counts.expiries++
 					}
 					if absent && g.countLoss(e, alone[e.session]) ||
 						!absent && reachesLimit(e.counts.expiries, g.rules.MaxExpiries) {
 						m.makeDead(e, protocol.ReasonExpired)
-						e.workerLost = absent
+						if e.workerLost = absent; absent {
+							delete(m.crashes, job)
+						}
 						continue
 					}
 					visibleMs := e.endMs + 1000
@@ -534,6 +547,9 @@ func (m *model) tick(nowMs int64) {
 					}
 					if 3*(m.fineMs-m.sessions[e.session].seenMs) >= 4*int64(g.rules.HeartbeatMs) { // a missed heartbeat
 						visibleMs = e.endMs
+					}
+					if absent {
+						visibleMs = m.readyAfterCrash(job, e, visibleMs)
 					}
 					m.requeue(e, protocol.ReasonExpired, max(visibleMs, nowMs))
 					e.workerLost = absent
@@ -562,6 +578,7 @@ func (m *model) tick(nowMs int64) {
 func (m *model) restart(nowMs int64, epoch uint32) {
 	m.nowMs, m.fineMs, m.epoch = nowMs, nowMs, epoch
 	m.tickedMs, m.outages = m.machineMs(), nil
+	m.crashes, m.randomWaits, m.cases = map[modelCrashedJob]modelCrashes{}, nil, nil
 	m.waitingPops, m.dueRefusals = nil, map[uint64]modelRefusal{}
 	for _, s := range m.sessions {
 		s.silentTicks, s.stalls = 0, modelStalls{recovered: true}

@@ -236,7 +236,7 @@ func TestOnlyANewCheckpointClearsTheLossesOfAJob(t *testing.T) {
 	}{
 		"each attempt advances":              {checkpoints: []string{"1", "2", "3", "4", "5"}},
 		"the first checkpoint comes late":    {checkpoints: []string{"", "", "1", "", "2"}},
-		"each attempt reaches the same data": {checkpoints: []string{"1", "1", "1", "1", "1", "1"}, isDead: true},
+		"each attempt reaches the same data": {checkpoints: []string{"1", "1", "1", "1", "1"}, isDead: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFleet(t, protocol.GroupRules{BackOff: protocol.BackOffFixed, BackOffMinMs: 1000}, "job")
@@ -262,6 +262,36 @@ func TestOnlyANewCheckpointClearsTheLossesOfAJob(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// The worker shares its machine with the broker, and the machine crashes in each attempt.
+func TestANewCheckpointClearsTheLossesOfAJobAcrossRestarts(t *testing.T) {
+	for name, c := range map[string]struct {
+		checkpoints []string
+		losses      uint8
+	}{
+		"each attempt advances":              {checkpoints: []string{"1", "2", "3"}, losses: 1},
+		"each attempt reaches the same data": {checkpoints: []string{"1", "1", "1"}, losses: 3},
+	} {
+		for from, takesSnapshot := range map[string]bool{"the log": false, "a snapshot": true} {
+			t.Run(name+", from "+from, func(t *testing.T) {
+				f := newFleet(t, protocol.GroupRules{BackOff: protocol.BackOffFixed, BackOffMinMs: 1000}, "job")
+				for _, checkpoint := range c.checkpoints {
+					m, p, _ := f.awaitJob()
+					m.save(p, checkpoint)
+					if takesSnapshot {
+						if _, err := f.e.Snapshot(); err != nil {
+							t.Fatal(err)
+						}
+					}
+					f.restart()
+				}
+				if _, p, _ := f.awaitJob(); len(p.Rows) != 1 || p.Rows[0].SessionLosses != c.losses {
+					t.Errorf("the next worker has got %+v, want %d losses", p.Rows, c.losses)
+				}
+			})
+		}
 	}
 }
 

@@ -94,6 +94,7 @@ var documented = []struct {
 	{name: "row 17, NOTES", value: NotesRow{}},
 	{name: "row 74, PAST_ATTEMPTS", value: PastAttemptsRow{}},
 	{name: "row 75, RETRIED", value: RetriedRow{}},
+	{name: "row 77, CHECKPOINT_SUMS", value: CheckpointSumsRow{}},
 	{name: "row 18, USERS", value: UsersRow{}},
 	{name: "row 21, TOPIC_RULES", value: TopicRulesRow{}},
 	{name: "row 24, RESET", value: ResetRow{}},

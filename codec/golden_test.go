@@ -234,6 +234,7 @@ func vectors() []vector {
 			{0x01020304, 0x1112, 0x2122232425262728, 0x3132333435363738, 0x4142, 0x51, 0x61, 0x71},
 		}}),
 		stateVector("row RETRIED", &RetriedRow{0x01020304, 0x1112, 0x2122232425262728}),
+		stateVector("row CHECKPOINT_SUMS", &CheckpointSumsRow{0x01020304, 0x1112, 0x2122232425262728, 0x31323334, 0x41424344}),
 		stateVector("CHECKPOINT", &Checkpoint{
 			Sub: 0x01020304, Queue: 0x1112, Offset: 0x2122232425262728, Token: 0x3132333435363738, Data: []byte("page 7"),
 		}),

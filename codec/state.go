@@ -329,18 +329,15 @@ const (
 	// not count as an attempt. It needs format version 11.
 	ChangeSuspended ChangeKind = 12
 	// ChangeLost ends a lease and counts a session loss, although the session lives. It has an ordinal only if the
-	// holder requested a release. It needs InterruptionsFormat.
+	// holder requested a release. It needs format version 14.
 	ChangeLost ChangeKind = 13
 	// ChangeProgressed clears the session losses of a leased message. It has no ordinal and no time, and needs
-	// InterruptionsFormat.
+	// format version 14.
 	ChangeProgressed ChangeKind = 14
 	// ChangeExcused ends the lease of an absent holder as ABANDON does, but counts no loss. The holder can still ack or
-	// reclaim the message. It has no ordinal, and needs InterruptionsFormat.
+	// reclaim the message. It has no ordinal, and needs format version 14.
 	ChangeExcused ChangeKind = 15
 )
-
-// InterruptionsFormat is the first format version that has ChangeLost, ChangeProgressed and ChangeExcused.
-const InterruptionsFormat = 14
 
 // ChangeEntry is a change to one lease. AtMs is the new deadline or, if the lease ends, the time at which the message
 // becomes visible again.

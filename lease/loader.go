@@ -102,6 +102,8 @@ func (l *Loader) Row(kind codec.RowKind, b []byte) error {
 		return l.addNotes(&r)
 	case codec.RowRetried:
 		return l.markRetried(b)
+	case codec.RowCheckpointSums:
+		return l.checkpointSums(b)
 	case codec.RowPastAttempts:
 		return l.pastAttempts(b)
 	case codec.RowPopMark:

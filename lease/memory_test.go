@@ -240,7 +240,7 @@ func TestBytesOfASettledMessage(t *testing.T) {
 	}
 }
 
-// TestBytesOfAFailingMessage checks that a failure adds at most 64 bytes to the cost of a requeued message. A message
+// TestBytesOfAFailingMessage checks that a failure adds at most 72 bytes to the cost of a requeued message. A message
 // that has never failed pays nothing for this.
 func TestBytesOfAFailingMessage(t *testing.T) {
 	const n = 256 << 10
@@ -269,7 +269,7 @@ func TestBytesOfAFailingMessage(t *testing.T) {
 		table.Attempted(&failed, uint64(number)<<20)
 	}
 	took := heapBytes() - waiting
-	if table.Notes() != n || took > n*64 {
+	if table.Notes() != n || took > n*72 {
 		t.Errorf("%d messages have notes, of %d bytes each", table.Notes(), took/n)
 	}
 	t.Logf("%d bytes each", took/n)

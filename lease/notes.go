@@ -3,7 +3,7 @@ package lease
 import "github.com/leasemq/leasemq/codec"
 
 // note holds the log positions of a message's attempt history and checkpoint. The attempts form a chain of records, in
-// which each points to the previous one. A note takes 48 bytes. It exists only while the message is unfinished and has
+// which each points to the previous one. A note takes 56 bytes. It exists only while the message is unfinished and has
 // a history or a checkpoint.
 type note struct {
 	offset      uint64
@@ -11,6 +11,7 @@ type note struct {
 	oldest      uint64 // position of the oldest record in the chain
 	checkpoint  uint64 // position of the record that holds the checkpoint, or 0
 	fingerprint uint64 // fingerprint of the latest attempt's error
+	sums        CheckpointSums
 	cursor      uint32
 	// retried says that the message was retried as a dead letter. Snapshots before format version 9 lack it, and
 	// applying a record does not depend on it, so it is not part of Hash.
@@ -122,14 +123,15 @@ func (t *Table) Checkpoint(r *codec.Checkpoint, position uint64) {
 		return
 	}
 	if len(r.Data) > 0 {
-		t.ensureNote(i).checkpoint = position
+		n := t.ensureNote(i)
+		n.checkpoint, n.sums.Latest = position, codec.Checksum(0, r.Data)
 		return
 	}
 	if !t.entries.At(i).hasNote {
 		return
 	}
 	if n := t.ensureNote(i); n.newest != 0 {
-		n.checkpoint = 0
+		n.checkpoint, n.sums.Latest = 0, 0
 	} else {
 		t.forgetNote(i)
 	}

@@ -15,6 +15,7 @@ var (
 	notesRowBytes     = codec.RowBytes(&codec.NotesRow{})
 	noteBytes         = codec.RowBytes(&codec.NotesRow{Notes: make([]codec.Note, 1)}) - notesRowBytes
 	retriedRowBytes   = codec.RowBytes(&codec.RetriedRow{})
+	sumsRowBytes      = codec.RowBytes(&codec.CheckpointSumsRow{})
 	pastBytes         = codec.RowBytes(&codec.PastAttemptsRow{Messages: make([]codec.PastAttempts, 1)}) - listRowBytes
 	keysRowBytes      = codec.RowBytes(&codec.KeysRow{})
 	keyedBytes        = codec.RowBytes(&codec.KeysRow{Messages: make([]codec.KeyedMessage, 1)}) - keysRowBytes
@@ -34,7 +35,7 @@ func (t *Table) RowBytes() int64 {
 		int64(t.tombstones.rows.Len())*tombstoneRowBytes +
 		int64(t.tombstones.rows.Len()+t.finishedEntries+t.cursors.Len())*(endingBytes+1) +
 		int64(t.subs.Len())*(listRowBytes+codec.RowBlockBytes) +
-		int64(t.notes.rows.Len())*(noteBytes+retriedRowBytes) + int64(t.cursors.Len())*(notesRowBytes+codec.RowBlockBytes) +
+		int64(t.notes.rows.Len())*(noteBytes+retriedRowBytes+sumsRowBytes) + int64(t.cursors.Len())*(notesRowBytes+codec.RowBlockBytes) +
 		int64(t.past.rows.Len())*(pastBytes+1) + min(int64(t.past.rows.Len()), 1)*(listRowBytes+codec.RowBlockBytes) +
 		int64(t.popMarks.Len())*popMarkRowBytes + int64(t.holds.rows.Len())*keyHoldBytes +
 		int64(t.cursorKeys.Len())*(keysRowBytes+codec.RowBlockBytes) +

@@ -67,7 +67,8 @@ func (v *View) EpochRows(emit func(kind codec.RowKind, row []byte) error) error 
 }
 
 // Rows calls emit with all snapshot rows except the epochs: the key limits, each subscription in id order with its
-// cursors and messages, and then the notes, retried dead letters, past attempts, pop marks, key starts and key holds.
+// cursors and messages, and then the notes, retried dead letters, checksums of checkpoints, past attempts, pop marks,
+// key starts and key holds.
 // sessionID must return the id of the session in a slot. Rows returns the first error from emit.
 func (v *View) Rows(sessionID func(slot uint32) uint64, emit func(kind codec.RowKind, row []byte) error) error {
 	cursors := map[uint32][]uint32{} // cursor indexes by subscription slot
@@ -95,6 +96,7 @@ func (v *View) Rows(sessionID func(slot uint32) uint64, emit func(kind codec.Row
 	}
 	w.notes()
 	w.retried()
+	w.checkpointSums()
 	w.pastAttempts()
 	w.popMarks()
 	w.keyStarts()

@@ -23,6 +23,7 @@ const LoneLossesFormat = 15
 
 // countLoss counts a session loss of the leased message e.
 func (t *Table) countLoss(e *entry) {
+	t.keepSumAtLoss(e)
 	if e.losses < SuspectLosses || e.suspect() || t.Format < LoneLossesFormat {
 		bump8(&e.losses)
 	}

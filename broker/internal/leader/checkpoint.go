@@ -51,7 +51,6 @@ func (ls *leases) mayCheckpoint() bool {
 
 func (ls *leases) keepCheckpoint(r *lease.Receipt, data []byte) {
 	ls.Tx.Append(&codec.Checkpoint{Sub: r.Sub, Queue: r.Queue, Offset: r.Offset, Token: r.Token, Data: data})
-	ls.sessions.noteCheckpoint(codec.Attempted{Sub: r.Sub, Queue: r.Queue, Offset: r.Offset}, data)
 }
 
 const maxCheckpointRecordBytes = codec.HeaderBytes + 32 + protocol.MaxCheckpointBytes

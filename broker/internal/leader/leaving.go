@@ -1,8 +1,6 @@
 package leader
 
 import (
-	"hash/crc32"
-
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/codec"
@@ -51,15 +49,6 @@ func (ss *sessions) granted(m codec.Attempted) lease.Granted {
 	return g
 }
 
-// noteCheckpoint remembers a checkpoint's checksum if the job has been interrupted. A job that saves the same data in
-// each attempt makes no progress.
-func (ss *sessions) noteCheckpoint(m codec.Attempted, data []byte) {
-	if past, ok := ss.interrupted.Get(jobOf(m)); ok || ss.granted(m).Losses > 0 {
-		past.checkpoint = crc32.ChecksumIEEE(data)
-		ss.interrupted.Add(jobOf(m), past)
-	}
-}
-
 // noteDeadline remembers how long a job that has been interrupted has left until its start deadline. It takes the lock.
 func (ss *sessions) noteDeadline(job interruptedJob, leftMs int64) {
 	ss.Lock()
@@ -74,15 +63,14 @@ func (ss *sessions) noteDeadline(job interruptedJob, leftMs int64) {
 // reports whether the interruption counts as a loss even if the worker has shut down.
 func (ss *sessions) noteInterruption(session uint64, m codec.Attempted) (isLoss bool) {
 	g, nowMs := ss.granted(m), ss.Lease.Now()
+	slot, _ := ss.State.Leases.SlotOf(m.Sub)
+	sums := ss.State.Leases.CheckpointSumsAt(slot, m.Queue, m.Offset)
 	past, _ := ss.interrupted.Get(jobOf(m))
-	past.attempt = g.Attempts
+	past.attempt, past.checkpoint = g.Attempts, sums.Latest
 	past.numSteps = int(ss.State.Steps.Usage(codec.JobPlace{Sub: m.Sub, Queue: m.Queue, Offset: m.Offset}).Steps)
 	next, isLoss := past.add(nowMs-g.SinceMs, nowMs, ss.rnd)
 	ss.interrupted.Add(jobOf(m), next)
-	if ss.Journal.Format() < codec.InterruptionsFormat {
-		return false
-	}
-	if past.hasNewCheckpoint() && g.Losses > 0 {
+	if sums.Latest != sums.AtLoss && g.Losses > 0 { // a job that saves the same data in each attempt makes no progress
 		ss.TryWrite(spareRecord, func(tx *journal.Tx) { // a request may be using the record of beginChange
 			tx.Append(&codec.Change{Sub: m.Sub, Session: session, Entries: []codec.ChangeEntry{
 				{Queue: m.Queue, Kind: codec.ChangeProgressed, Offset: m.Offset, Token: m.Token},
@@ -185,7 +173,7 @@ func (ss *sessions) interruptCrashed(live *heartbeat.Live, m codec.Attempted) (i
 	// A job that crashes its machine can crash a single broker each time, so only a clean stop excuses it. A cluster's
 	// log has no record of a stop, but its lead moves away from such a machine.
 	hasStoppedWithBroker := (ss.Log.Recovery().CleanStop || ss.Options.Cluster) && !live.HasReturned() // or it is cut off
-	if hasStoppedWithBroker && ss.Journal.Format() >= codec.InterruptionsFormat {
+	if hasStoppedWithBroker {
 		return ss.releaseUncounted(live, m, codec.ChangeExcused, brokerStoppedText)
 	}
 	ss.prepareLoss(m)

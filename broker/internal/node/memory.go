@@ -88,7 +88,7 @@ func (rd *Reader) stateBytes() (sum int64) {
 	keptKeys, _ := st.Stored.KeptKeys()
 	for _, part := range [...]struct{ count, bytes int }{
 		{leases.Tracked() + leases.Suspended() + leases.Dead(), 93},
-		{leases.Notes(), 57},
+		{leases.Notes(), 65},
 		{leases.Settled(), 2 * lease.SettledBytes}, // with its past attempts
 		{leases.Results(), 56},
 		{leases.Parked(), 9},

@@ -62,6 +62,7 @@ func newRows() map[codec.RowKind]row {
 		codec.RowEndings:         new(codec.EndingsRow),
 		codec.RowNotes:           new(codec.NotesRow),
 		codec.RowRetried:         new(codec.RetriedRow),
+		codec.RowCheckpointSums:  new(codec.CheckpointSumsRow),
 		codec.RowPastAttempts:    new(codec.PastAttemptsRow),
 		codec.RowPopMark:         new(codec.PopMarkRow),
 		codec.RowProducer:        new(codec.ProducerRow),
