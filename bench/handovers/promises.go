@@ -58,5 +58,4 @@ type difference struct {
 // namedDifferences lists the differences that the changelog names. Add none that it does not name.
 var namedDifferences = []difference{
 	{"dc2aa4ee", regexp.MustCompile(`^poison/`), "only the losses of attempts that ran alone make a job dead"},
-	{"786b6279", regexp.MustCompile(`^poison/(python|command)/haproxy$`), "the workers now have a will, which forgives one loss"},
 }
