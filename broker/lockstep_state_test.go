@@ -29,7 +29,7 @@ func (d *lockstep) drain() {
 				}
 			}
 		}
-		d.tick(500)
+		d.tick(drainTickMs)
 	}
 	for _, group := range d.groups {
 		shareLimits := d.m.limits != modelNoLimits
@@ -39,12 +39,15 @@ func (d *lockstep) drain() {
 	}
 }
 
-// awaitsTime reports whether a group has a message whose lease or back-off may outlast the drain.
+// drainTickMs is the time that passes after each round of pops of a drain.
+const drainTickMs = 500
+
+// awaitsTime reports whether a group has a message whose lease or wait may outlast the last pop of the drain.
 func (d *lockstep) awaitsTime(group string) bool {
 	g := d.m.groups[group]
 	for _, sub := range g.subs {
 		for _, e := range sub.entries {
-			if e.state != modelFinished && (e.endMs >= d.m.nowMs || g.rules.BackOff == protocol.BackOffLevels) {
+			if e.state != modelFinished && (e.endMs > d.m.nowMs-drainTickMs || g.rules.BackOff == protocol.BackOffLevels) {
 				return true
 			}
 		}
