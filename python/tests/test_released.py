@@ -15,7 +15,12 @@ from leasemq.testing import Broker
 LAST_RELEASE = "dc2aa4ee"
 
 TESTS_OF_CHANGED_BEHAVIOR = [
+    "test_batch.py::test_a_list_for_reordered_jobs_fails_them_if_its_entries_differ",
+    "test_batch.py::test_cancelling_one_job_releases_the_others_of_its_batch",
     "test_deployments.py::test_strict_unique_is_refused",
+    "test_outbox.py::test_relay_sends_what_a_direct_send_would",
+    "test_outcomes.py::test_handlers_and_batches",
+    "test_results.py::test_a_batch_has_a_result_for_each_job",
 ]
 """The tests of the release that this package fails on purpose."""
 
