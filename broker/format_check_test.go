@@ -121,6 +121,8 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 			return 9
 		}
 		return 5
+	case codec.TypeKeyRate:
+		return 15
 	case codec.TypeFilter, codec.TypeKeyLimit, codec.TypeGrantByKey:
 		return 5
 	case codec.TypeKeep, codec.TypeAttempts, codec.TypeHistory, codec.TypeCheckpoint, codec.TypeRetry,
@@ -165,6 +167,9 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 
 // rulesVersion is the first format version that has all of these group rules.
 func rulesVersion(list []codec.Rule) uint32 {
+	if len(list) > 0 && list[len(list)-1].Number > 31 {
+		return 15
+	}
 	if len(list) > 0 && list[len(list)-1].Number > 29 {
 		return 9
 	}

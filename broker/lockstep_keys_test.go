@@ -25,6 +25,9 @@ func (d *lockstep) chooseKeyRules(rules *protocol.GroupRules) {
 	}
 	if d.rnd.IntN(2) == 0 {
 		rules.MaxKeyRate = uint32(one(d.rnd, 1, 2, 5, 30))
+		if rules.MaxKeyRate == 5 {
+			rules.KeyRatePerMs = 8000
+		}
 	}
 }
 
@@ -42,8 +45,10 @@ func (d *lockstep) stepKeyRules(group string) {
 	d.logf("%s gets the rules: ordered %t, on dead %d, fair %t, max per key %d, max key rate %d",
 		group, next.Ordered, next.OnDead, next.Fair, next.MaxPerKey, next.MaxKeyRate)
 	hadRules := g.hasKeyRules()
+	next.KeyRatePerMs = cmp.Or(next.KeyRatePerMs, protocol.DefaultRatePerMs)
 	d.m.changeKeyRules(g, func() {
 		r := &g.rules
+		r.KeyRatePerMs = next.KeyRatePerMs
 		r.Ordered, r.OnDead, r.Fair, r.MaxPerKey, r.MaxKeyRate = next.Ordered, next.OnDead, next.Fair, next.MaxPerKey, next.MaxKeyRate
 	})
 	for _, key := range modelOrderKeys {
@@ -78,12 +83,18 @@ func (d *lockstep) stepKeyLimit(group string) {
 		d.limitKey(group, key, nil)
 		return
 	}
-	d.limitKey(group, key, &modelKeyLimit{one(d.rnd, 0, 1, 2, 3, modelNoLimit), one(d.rnd, 1, 3, 20, modelNoLimit)})
+	limit := modelKeyLimit{running: one(d.rnd, 0, 1, 2, 3, modelNoLimit), starts: one(d.rnd, 1, 3, 20, modelNoLimit)}
+	if limit.starts == 3 {
+		limit.longPeriodMs = 6000
+	}
+	d.limitKey(group, key, &limit)
 }
 
 // limitKey gives a key its own limit, or removes that limit if limit is nil.
 func (d *lockstep) limitKey(group, key string, limit *modelKeyLimit) {
 	g := d.m.groups[group]
+	old := g.limitOf(key)
+	_, wasOwn := g.keys.ownLimits[key]
 	req := protocol.SetKeyLimitRequest{Group: group, Key: key, Delete: limit == nil}
 	if limit == nil {
 		d.logf("key %q of %s has no limit of its own", key, group)
@@ -104,10 +115,13 @@ func (d *lockstep) limitKey(group, key string, limit *modelKeyLimit) {
 			}
 			return uint32(n)
 		}
-		req.Running, req.PerSecond = wire(limit.running), wire(limit.perSecond)
+		req.Running, req.PerSecond, req.PeriodMs = wire(limit.running), wire(limit.starts), uint32(limit.longPeriodMs)
+	}
+	if _, isOwn := g.keys.ownLimits[key]; isOwn || wasOwn {
+		d.m.shortenWait(g, key, old)
 	}
 	delete(g.keys.recentStartsMs, key)
-	if a := d.request(protocol.OpSetKeyLimit, &req); a.Status != protocol.OK {
+	if a := d.reporter.call(protocol.OpSetKeyLimit, 0, &req); a.Status != protocol.OK { // a period needs version 2
 		d.fail("SET_KEY_LIMIT: %s", a.Status)
 	}
 	d.awaitIdle()
@@ -118,7 +132,7 @@ func (d *lockstep) liftLimits(group string) {
 	d.setRate(group, 100_000)
 	for _, key := range []string{"a", "b", "c"} {
 		if d.m.groups[group].hasKeyRules() {
-			d.limitKey(group, key, &modelKeyLimit{modelNoLimit, modelNoLimit})
+			d.limitKey(group, key, &modelKeyLimit{running: modelNoLimit, starts: modelNoLimit})
 		}
 	}
 }

@@ -312,7 +312,7 @@ func (d *lockstep) setUp() {
 		d.m.groups[name] = &modelGroup{rules: rules, subs: map[string]*modelSub{}, keys: newModelKeys()}
 		d.groups = append(d.groups, name)
 		if byKey && !d.m.groups[name].hasKeyRules() {
-			d.limitKey(name, "no message has it", &modelKeyLimit{1, modelNoLimit})
+			d.limitKey(name, "no message has it", &modelKeyLimit{running: 1, starts: modelNoLimit})
 		}
 		for j := range 3 {
 			d.clients = append(d.clients, &client{group: name, consumer: fmt.Sprintf("c%d", j)})

@@ -35,8 +35,19 @@ type modelKeyOfSub struct {
 	key string
 }
 
-// modelKeyLimit limits how many messages of a key are leased at once, and how many start per second.
-type modelKeyLimit struct{ running, perSecond int }
+// modelKeyLimit limits how many messages of a key are leased at once, and how many start per period.
+type modelKeyLimit struct {
+	running, starts int
+	longPeriodMs    int64 // 0 for a second
+}
+
+func (l modelKeyLimit) periodMs() int64 { return cmp.Or(l.longPeriodMs, 1000) }
+
+// The starts of a key with a rate are spread evenly over slightly more than its period.
+func (l modelKeyLimit) spreadUs() int64 { return l.periodMs()*1000 + modelLateUs }
+func (l modelKeyLimit) spacingUs() int64 {
+	return (l.spreadUs() + int64(l.starts) - 1) / int64(l.starts)
+}
 
 const modelNoLimit = 1 << 30
 
@@ -77,7 +88,10 @@ func (g *modelGroup) tracksKeys() bool { return g.hasKeyRules() || g.keys.rulesC
 func (g *modelGroup) limitOf(key string) modelKeyLimit {
 	limit, ok := g.keys.ownLimits[key]
 	if !ok {
-		limit = modelKeyLimit{cmp.Or(int(g.rules.MaxPerKey), modelNoLimit), cmp.Or(int(g.rules.MaxKeyRate), modelNoLimit)}
+		limit = modelKeyLimit{running: cmp.Or(int(g.rules.MaxPerKey), modelNoLimit), starts: cmp.Or(int(g.rules.MaxKeyRate), modelNoLimit)}
+		if g.rules.MaxKeyRate != 0 && g.rules.KeyRatePerMs > 1000 {
+			limit.longPeriodMs = int64(g.rules.KeyRatePerMs)
+		}
 	}
 	if g.rules.Ordered {
 		limit.running = min(limit.running, 1)
@@ -85,43 +99,48 @@ func (g *modelGroup) limitOf(key string) modelKeyLimit {
 	return limit
 }
 
-// The starts of a key with a rate are spread evenly over slightly more than a second. A start that is late by less than
-// modelLateUs does not delay the next one.
-const (
-	modelLateUs   = 10_000
-	modelSpreadUs = 1_000_000 + modelLateUs
-)
+// A start that is late by less than modelLateUs does not delay the next one.
+const modelLateUs = 10_000
+
+// shortenWait limits the wait of a key whose rate had a long period to one spacing of its new rate.
+func (m *model) shortenWait(g *modelGroup, key string, old modelKeyLimit) {
+	latestUs := m.nowMs*1000 + 1
+	if limit := g.limitOf(key); limit.starts != modelNoLimit {
+		latestUs = m.nowMs*1000 + limit.spacingUs()
+	}
+	if old.longPeriodMs != 0 && g.keys.nextStartUs[key] > latestUs {
+		g.keys.nextStartUs[key], g.keys.refundToken[key] = latestUs, 0
+	}
+}
 
 // startRoom returns how many messages of a key its rate allows to start at atMs.
 func (g *modelGroup) startRoom(key string, atMs int64) (n int) {
-	perSecond := g.limitOf(key).perSecond
-	if perSecond == modelNoLimit {
+	limit := g.limitOf(key)
+	if limit.starts == modelNoLimit {
 		return modelNoLimit
 	}
-	spacingUs := int64((modelSpreadUs + perSecond - 1) / perSecond)
-	for next := max(g.keys.nextStartUs[key], atMs*1000-modelLateUs); next <= atMs*1000; next += spacingUs {
+	for next := max(g.keys.nextStartUs[key], atMs*1000-modelLateUs); next <= atMs*1000; next += limit.spacingUs() {
 		n++
 	}
 	return n
 }
 
-// countKeyStart charges a start by the grant of token to the rate of a key, and returns an error if a second has too
+// countKeyStart charges a start by the grant of token to the rate of a key, and returns an error if a period has too
 // many. Token 0 stands for a lease that is restored or reclaimed, which the rate cannot refuse.
 func (m *model) countKeyStart(g *modelGroup, key string, atMs int64, token uint64) error {
-	perSecond := g.limitOf(key).perSecond
-	if key == "" || perSecond == modelNoLimit {
+	limit := g.limitOf(key)
+	if key == "" || limit.starts == modelNoLimit {
 		return nil
 	}
-	spacingUs := int64((modelSpreadUs + perSecond - 1) / perSecond)
-	g.keys.nextStartUs[key] = min(max(g.keys.nextStartUs[key], atMs*1000-modelLateUs)+spacingUs, atMs*1000+modelSpreadUs)
+	g.keys.nextStartUs[key] = min(max(g.keys.nextStartUs[key], atMs*1000-modelLateUs)+limit.spacingUs(), atMs*1000+limit.spreadUs())
 	if g.keys.refundToken[key] = token; token == 0 {
 		delete(g.keys.recentStartsMs, key)
 		return nil
 	}
 	now := m.machineMs()
-	began := append(slices.DeleteFunc(g.keys.recentStartsMs[key], func(ms int64) bool { return now-ms >= 1000 }), now)
-	if g.keys.recentStartsMs[key] = began; len(began) > perSecond {
-		return fmt.Errorf("%d messages of key %q start in a second, at %v ms; %d may", len(began), key, began, perSecond)
+	began := append(slices.DeleteFunc(g.keys.recentStartsMs[key], func(ms int64) bool { return now-ms >= limit.periodMs() }), now)
+	if g.keys.recentStartsMs[key] = began; len(began) > limit.starts {
+		return fmt.Errorf("%d messages of key %q start in a period, at %v ms; %d may", len(began), key, began, limit.starts)
 	}
 	return nil
 }
@@ -156,7 +175,16 @@ func (m *model) changeKeyRules(g *modelGroup, change func()) {
 			e.hasKey = e.hasKey || e.state == modelLeased && m.countsAgainstKey(g, topic, at)
 		}
 	}
+	old := g.rules
+	oldLimit := g.limitOf("") // no key has its own limit under this name
 	change()
+	if old.MaxPerKey != g.rules.MaxPerKey || old.MaxKeyRate != g.rules.MaxKeyRate || old.KeyRatePerMs != g.rules.KeyRatePerMs {
+		for key := range g.keys.nextStartUs {
+			if _, isOwn := g.keys.ownLimits[key]; !isOwn {
+				m.shortenWait(g, key, oldLimit)
+			}
+		}
+	}
 	g.keys.rulesChanged = true
 	clear(g.keys.recentStartsMs)
 	for topic, sub := range g.subs {

@@ -60,7 +60,7 @@ func (m *model) checkKeyLevels(g *modelGroup, topic string, at modelPlace, maySt
 			x.overtaken[rank]++
 		}
 		switch {
-		case rank <= own, !blocked[rank], open[3-rank-own], g.limitOf(key) == modelKeyLimit{modelNoLimit, modelNoLimit}:
+		case rank <= own, !blocked[rank], open[3-rank-own], g.limitOf(key) == modelKeyLimit{running: modelNoLimit, starts: modelNoLimit}:
 			x.starved[rank] = 0
 		case mayStarve:
 			if x.starved[rank]++; x.starved[rank] > modelStreak+2 { // it may also have to load the message's index
@@ -226,7 +226,7 @@ func (d *lockstep) stepBusyKey() {
 		d.nextSend = &sendChoice{protocol.AnyQueue, slices.Repeat([]string{key}, 1+d.rnd.IntN(5)), p}
 		d.sendTo(topic)
 	}
-	d.limitKey(x.group, "a", &modelKeyLimit{1, modelNoLimit})
+	d.limitKey(x.group, "a", &modelKeyLimit{running: 1, starts: modelNoLimit})
 	send("a", protocol.PriorityNormal)
 	for i := 0; i < modelStreak+6 && d.isLive(x.session); i++ {
 		send("a", protocol.PriorityHigh)

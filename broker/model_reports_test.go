@@ -189,11 +189,11 @@ func (m *model) missedStarts(nextUs, spacingUs int64, running bool) int {
 
 // missedKeyStarts is missedStarts for the rate of a key. The broker may forget the latest start of a key that has no job.
 func (m *model) missedKeyStarts(g *modelGroup, key string) modelRange {
-	perSecond, nextUs := g.limitOf(key).perSecond, g.keys.nextStartUs[key]
-	if key == "" || perSecond == modelNoLimit {
+	limit, nextUs := g.limitOf(key), g.keys.nextStartUs[key]
+	if key == "" || limit.starts == modelNoLimit {
 		return modelRange{modelNoLimit, modelNoLimit}
 	}
-	spacingUs, running := int64((modelSpreadUs+perSecond-1)/perSecond), m.leasedOf(g, key) > 0
+	spacingUs, running := limit.spacingUs(), m.leasedOf(g, key) > 0
 	remembered, forgotten := m.missedStarts(nextUs, spacingUs, running && nextUs != 0), m.missedStarts(0, spacingUs, false)
 	startedUnderRate := len(g.keys.recentStartsMs[key]) > 0
 	switch {

@@ -103,11 +103,11 @@ func (m *model) refundStart(e *modelEntry) {
 	for topic, sub := range g.subs {
 		for at, other := range sub.entries {
 			key := m.keyAt(topic, at)
-			perSecond := g.limitOf(key).perSecond
-			if other != e || perSecond == modelNoLimit || g.keys.refundToken[key] != e.token || uint32(e.token>>32) != m.epoch {
+			limit := g.limitOf(key)
+			if other != e || limit.starts == modelNoLimit || g.keys.refundToken[key] != e.token || uint32(e.token>>32) != m.epoch {
 				continue
 			}
-			g.keys.nextStartUs[key] -= int64((modelSpreadUs + perSecond - 1) / perSecond)
+			g.keys.nextStartUs[key] -= limit.spacingUs()
 			if g.keys.nextStartUs[key] <= m.fineMs*1000-modelLateUs {
 				g.keys.nextStartUs[key] = 0
 			}

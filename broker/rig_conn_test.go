@@ -191,7 +191,7 @@ func (c *conn) close() { c.r.loop.Close(c) }
 
 func (c *conn) hello(features uint64) {
 	c.r.t.Helper()
-	c.ok(protocol.OpHello, 0, &protocol.HelloRequest{MinVersion: protocol.Version, MaxVersion: protocol.Version, Features: features}, nil)
+	c.ok(protocol.OpHello, 0, &protocol.HelloRequest{MinVersion: protocol.Version, MaxVersion: protocol.NewestVersion, Features: features}, nil)
 }
 
 // greeted is a connection with all features.

@@ -111,7 +111,7 @@ func (w *worker) beat() {
 func (r *rig) worker(group, name string) *worker {
 	r.t.Helper()
 	c := r.dial()
-	c.ok(protocol.OpHello, 0, &protocol.HelloRequest{MinVersion: protocol.Version, MaxVersion: protocol.Version, Features: protocol.Features}, nil)
+	c.ok(protocol.OpHello, 0, &protocol.HelloRequest{MinVersion: protocol.Version, MaxVersion: protocol.NewestVersion, Features: protocol.Features}, nil)
 	return &worker{conn: c, session: c.register(group, name).Session}
 }
 

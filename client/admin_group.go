@@ -63,12 +63,13 @@ type GroupOptions struct {
 	// key does not delay the others. Unfair turns that off in an update. A fair group cannot be ordered or assigned.
 	Fair, Unfair bool
 	// MaxPerKey is the maximum number of leased messages per order key, and MaxKeyRate is the maximum number that start
-	// per key in one second. A negative value removes the limit. Default: no limit. Client.SetKeyLimit overrides both
-	// for a single key.
+	// per key and KeyRatePer, evenly spaced. A negative value removes the limit, and the rate's period with it. Default: no
+	// limit. KeyRatePer is from 1 s (the default) to 1 h. Client.SetKeyLimit overrides the limits for a single key.
 	MaxPerKey, MaxKeyRate int
+	KeyRatePer            time.Duration
 	// MaxRate is the maximum number of messages that the group starts per RatePer, across all its consumers and topics.
 	// Starts are evenly spaced, and retries count. A negative value removes the limit and resets RatePer. Default: no
-	// limit. RatePer is from 1 s (the default) to 30 days.
+	// limit. RatePer is from 1 s (the default) to 30 days, and does not apply to MaxKeyRate.
 	MaxRate int
 	RatePer time.Duration
 	// Assigned assigns each queue to one consumer, which reads it in order and commits offsets; see
@@ -214,10 +215,15 @@ func (o *GroupOptions) rules(op protocol.Opcode) (r protocol.GroupRules, err err
 	return r, nil
 }
 
-// KeyLimit limits the messages of one order key in a group. Either field can be NoKeyLimit.
+// KeyLimit limits the messages of one order key in a group. Running and PerSecond can be NoKeyLimit.
 type KeyLimit struct {
 	Running   int // maximum number of leased messages; 0 pauses the key
-	PerSecond int // maximum number of starts per second, from 1 to 100,000
+	PerSecond int // maximum number of starts per second, from 1 to 100,000; 0 if Rate is set
+
+	// Rate is the maximum number of starts per RatePer, from 1 to 100,000. It replaces PerSecond for a longer period, of
+	// up to an hour: KeyLimit{Running: NoKeyLimit, Rate: 20, RatePer: time.Minute}.
+	Rate    int
+	RatePer time.Duration
 }
 
 // NoKeyLimit means no limit in a field of KeyLimit.
@@ -228,12 +234,29 @@ const NoKeyLimit = -1
 //
 // Errors: ErrGroupNotFound; ErrInvalid.
 func (c *Client) SetKeyLimit(ctx context.Context, group, key string, limit KeyLimit) error {
-	if limit.Running < NoKeyLimit || limit.Running >= int(protocol.UnlimitedPerKey) || limit.PerSecond < NoKeyLimit || limit.PerSecond > protocol.MaxKeyRate {
-		return invalid(protocol.OpSetKeyLimit,
-			"the limits of %d leased messages and %d per second are out of range", limit.Running, limit.PerSecond)
+	const op = protocol.OpSetKeyLimit
+	rate, per := limit.PerSecond, time.Second
+	if limit.Rate != 0 || limit.RatePer != 0 {
+		rate, per = limit.Rate, limit.RatePer
+		if limit.PerSecond != 0 {
+			return invalid(op, "a key's limit has either PerSecond, or Rate and RatePer")
+		}
+	}
+	switch {
+	case limit.Running < NoKeyLimit || limit.Running >= int(protocol.UnlimitedPerKey) || rate < NoKeyLimit || rate > protocol.MaxKeyRate:
+		return invalid(op, "the limits of %d leased messages and %d starts are out of range", limit.Running, rate)
+	case per < time.Second || per > protocol.MaxKeyRatePerMs*time.Millisecond || per%time.Millisecond != 0:
+		return invalid(op, "the period of a key's rate is %v, but must be from 1s to 1h, in whole milliseconds", per)
 	}
 	// The conversion turns NoKeyLimit into UnlimitedPerKey.
-	r := &protocol.SetKeyLimitRequest{Running: uint32(limit.Running), PerSecond: uint32(limit.PerSecond), Group: group, Key: key}
+	r := &protocol.SetKeyLimitRequest{Running: uint32(limit.Running), PerSecond: uint32(rate), Group: group, Key: key}
+	if per != time.Second {
+		if c.link.limits.Load().version < 2 {
+			return &StatusError{Op: Op(op), Status: StatusUnsupported,
+				Message: "a key's rate with a period needs a broker of version 0.12 or later: upgrade the broker"}
+		}
+		r.PeriodMs = uint32(per.Milliseconds())
+	}
 	return c.admin(ctx, protocol.OpSetKeyLimit, r.Validate(), r, nil)
 }
 
@@ -268,6 +291,9 @@ func (c *Client) Keys(ctx context.Context, group string) ([]Key, error) {
 	for i := range a.Rows {
 		x := &a.Rows[i]
 		limit := KeyLimit{Running: keyLimit(x.MostAtOnce), PerSecond: keyLimit(x.PerSecond)}
+		if i < len(a.PeriodsMs) && protocol.IsLongPeriod(a.PeriodsMs[i]) {
+			limit.PerSecond, limit.Rate, limit.RatePer = 0, limit.PerSecond, time.Duration(a.PeriodsMs[i])*time.Millisecond
+		}
 		list = append(list, Key{Key: x.Key, Running: x.Running, Waiting: x.Waiting, Own: x.Own, Limit: limit})
 	}
 	return list, nil
@@ -303,5 +329,5 @@ func (c *Client) groupRules(ctx context.Context, name string) (protocol.GroupRul
 	if err := c.admin(ctx, protocol.OpShowRules, protocol.CheckName("group", name), request, &answer); err != nil {
 		return protocol.GroupRules{}, err
 	}
-	return answer.Rules, nil
+	return answer.Rules.WithLaterDefaults(), nil // an older broker lacks the newest rules
 }

@@ -46,6 +46,7 @@ type GroupRules struct {
 	Ordered, Fair         bool
 	OnDead                OnDead
 	MaxPerKey, MaxKeyRate uint32 // 0 means no limit
+	KeyRatePerMs          uint32
 	MaxRate, RatePerMs    uint32 // a MaxRate of 0 means no limit
 
 	Assigned bool
@@ -109,7 +110,9 @@ func (c *Client) ShowGroup(ctx context.Context, name string) (*GroupInfo, error)
 
 func (c *Client) showGroup(ctx context.Context, name string) (*protocol.ShowGroupAnswer, error) {
 	answer := new(protocol.ShowGroupAnswer)
-	return answer, c.admin(ctx, protocol.OpShowGroup, protocol.CheckName("group", name), &protocol.NameRequest{Name: name}, answer)
+	err := c.admin(ctx, protocol.OpShowGroup, protocol.CheckName("group", name), &protocol.NameRequest{Name: name}, answer)
+	answer.Rules = answer.Rules.WithLaterDefaults() // an older broker lacks the newest rules
+	return answer, err
 }
 
 // hiddenGroups returns, by topic name, the number of groups that read the topic and that the user has no right to see.

@@ -544,7 +544,7 @@ func (l *link) roundTripAliased(ctx context.Context, op protocol.Opcode, request
 	if err != nil {
 		return err
 	}
-	if err := answer.Decode(c.body); err != nil {
+	if err := protocol.DecodeAnswer(answer, c.body); err != nil {
 		return fmt.Errorf("leasemq: invalid answer from the broker: %w", err)
 	}
 	return nil

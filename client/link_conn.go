@@ -278,7 +278,7 @@ func (c *conn) storeAnswer(x *call, h protocol.Header, body []byte) {
 	case h.Opcode.AnswerAliasesFrame() && x.answer == nil: // the caller decodes it
 		x.body, x.proof, x.awakeSince, x.arrivedAt = body, c.proof, c.link.awake.since(), time.Now()
 	case x.answer != nil && (!x.abandoned || x.orphan != nil):
-		if err := x.answer.Decode(body); err != nil {
+		if err := protocol.DecodeAnswer(x.answer, body); err != nil {
 			if !x.op().Repeatable() {
 				err = fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
 			}

@@ -10,10 +10,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/xdg-go/scram"
+
 	"github.com/leasemq/leasemq/client/internal/scramclient"
 	"github.com/leasemq/leasemq/internal/config/secretfile"
 	"github.com/leasemq/leasemq/protocol"
-	"github.com/xdg-go/scram"
 )
 
 // Login returns the credentials for a connection. The client calls it for each new connection, so the password can
@@ -239,7 +240,7 @@ func (c *conn) loginStep(_ context.Context, request *protocol.LoginRequest) (str
 		return "", false, err
 	}
 	var answer protocol.LoginAnswer
-	if err := answer.Decode(body); err != nil {
+	if err := protocol.DecodeAnswer(&answer, body); err != nil {
 		return "", false, brokenLogin(err)
 	}
 	return string(answer.Data), answer.Done, nil

@@ -289,6 +289,9 @@ func vectors() []vector {
 		stateVector("row MEMBER", &MemberRow{Session: 0x0102030405060708}),
 		stateVector("row RESET", &ResetRow{Token: 0x0102030405060708, Kept: 0x1112131415161718}),
 		stateVector("KEY_LIMIT", &KeyLimit{Op: OpUpdate, Group: 0x01020304, Running: 0x11121314, PerSecond: 0x21222324, Key: []byte("customer 7")}),
+		stateVector("KEY_RATE", &KeyRate{PeriodMs: 0x31323334, KeyLimit: KeyLimit{
+			Op: OpUpdate, Group: 0x01020304, Running: 0x11121314, PerSecond: 0x21222324, Key: []byte("customer 7"),
+		}}),
 		stateVector("GRANT_BY_KEY", &GrantByKey{
 			Grant: Grant{Sub: 0x01020304, Number: 1, Session: 2, DeadlineMs: 3, Runs: []GrantRun{{0x1112, RunParked, 2, 0x2122232425262728}}},
 			AtMs:  0x3132333435363738, Keys: []uint64{0x4142434445464748, 5},

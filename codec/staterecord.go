@@ -139,6 +139,8 @@ func NewStateRecord(t Type) StateRecord {
 		return new(SessionOwner)
 	case TypeStatedRules:
 		return new(StatedRules)
+	case TypeKeyRate:
+		return new(KeyRate)
 	case TypeKeyLimit:
 		return new(KeyLimit)
 	case TypeSchedule:

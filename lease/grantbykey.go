@@ -6,6 +6,9 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
+// forgottenPerGrant is how many idle keys a grant removes beyond those that it can add. Advance removes the rest.
+const forgottenPerGrant = 256
+
 // GrantByKey applies a GRANT_BY_KEY record, which leases messages to the session in the slot holder, blocks others, and
 // records the keys of both.
 func (t *Table) GrantByKey(r *codec.GrantByKey, epoch uint32, stampMs int64, holder uint32) {
@@ -24,7 +27,7 @@ func (t *Table) GrantByKey(r *codec.GrantByKey, epoch uint32, stampMs int64, hol
 		t.grantKeyed(g, ci, run, keys[:run.Count])
 		keys = keys[run.Count:]
 	})
-	t.forgetIdleKeys()
+	t.forgetIdleKeys(len(r.Keys) + forgottenPerGrant)
 }
 
 // grantKeyed applies one run of a GRANT_BY_KEY record. keys has the key hash of each message in the run.
@@ -244,7 +247,7 @@ func (t *Table) KeyRoom(slot uint32, queue uint16, hash uint64, nowMs int64) int
 			limit.Running = min(limit.Running, 1)
 		}
 		limit.Running -= min(limit.Running, t.holds.perKey[groupKey{group, hash}])
-		return int(min(limit.Running, startsAt(0, nowMs, limit.PerSecond), 1<<30))
+		return int(min(limit.Running, limit.startsAt(0, nowMs), 1<<30))
 	}
 	ci := t.queues[slot][queue]
 	for l := t.keys.rows.At(k).firstQueue; l != 0; l = t.keyQueues.At(l).nextOfKey {

@@ -19,7 +19,7 @@ type keysView struct {
 	keys       *slab.Slab[activeKey]
 	keyMembers *slab.Slab[keyMember]
 	holds      *slab.Slab[codec.KeyHold]
-	limits     []codec.KeyLimit // limits of individual keys, sorted by group and key
+	limits     []codec.KeyRate // limits of individual keys, sorted by group and key
 	grantedMs  int64
 
 	membersByCursor map[uint32][]uint32 // indexes into keyMembers; built on first use
@@ -41,15 +41,17 @@ func (t *Table) thawKeys() {
 	t.holds.rows.Thaw()
 }
 
-// keyLimitRecords returns the limits of individual keys as records, sorted by group and key.
-func (t *Table) keyLimitRecords() []codec.KeyLimit {
-	list := make([]codec.KeyLimit, 0, t.keyLimits)
+// keyLimitRecords returns the limits of individual keys as records, sorted by group and key. PeriodMs is 0 for a second.
+func (t *Table) keyLimitRecords() []codec.KeyRate {
+	list := make([]codec.KeyRate, 0, t.keyLimits)
 	for _, group := range slices.Sorted(maps.Keys(t.keyedGroups)) {
 		from := len(list)
 		for _, own := range t.keyedGroups[group].own {
-			list = append(list, codec.KeyLimit{Op: codec.OpUpdate, Group: group, Running: own.Running, PerSecond: own.PerSecond, Key: []byte(own.name)})
+			list = append(list, codec.KeyRate{PeriodMs: own.PeriodMs, KeyLimit: codec.KeyLimit{
+				Op: codec.OpUpdate, Group: group, Running: own.Running, PerSecond: own.Starts, Key: []byte(own.name),
+			}})
 		}
-		slices.SortFunc(list[from:], func(a, b codec.KeyLimit) int { return slices.Compare(a.Key, b.Key) })
+		slices.SortFunc(list[from:], func(a, b codec.KeyRate) int { return slices.Compare(a.Key, b.Key) })
 	}
 	return list
 }
@@ -71,7 +73,11 @@ func pendingStarts(keys *slab.Slab[activeKey], grantedMs int64) (list []codec.Ke
 // keyLimits writes the limits of individual keys.
 func (w *rowWriter) keyLimits() {
 	for i := range w.v.limits {
-		w.row(codec.RowKeyLimit, w.v.limits[i].Append(w.buf))
+		if r := &w.v.limits[i]; r.PeriodMs != 0 {
+			w.row(codec.RowKeyRate, r.Append(w.buf))
+		} else {
+			w.row(codec.RowKeyLimit, r.KeyLimit.Append(w.buf))
+		}
 	}
 }
 
@@ -125,17 +131,21 @@ func (w *rowWriter) keys(ci uint32) {
 	}
 }
 
-// keyRow loads a row of kind RowKeys, RowKeyLimit, RowKeyStart or RowKeyHolds.
+// keyRow loads a row of kind RowKeys, RowKeyLimit, RowKeyRate, RowKeyStart or RowKeyHolds.
 func (l *Loader) keyRow(kind codec.RowKind, b []byte) error {
 	t := l.t
 	switch kind {
-	case codec.RowKeyLimit:
-		var r codec.KeyLimit
-		if err := r.Decode(b); err != nil {
+	case codec.RowKeyLimit, codec.RowKeyRate:
+		var r codec.KeyRate
+		decode := r.Decode
+		if kind == codec.RowKeyLimit {
+			decode = r.KeyLimit.Decode
+		}
+		if err := decode(b); err != nil {
 			return err
 		}
 		before := t.violations
-		if t.ApplyKeyLimit(&r); t.violations != before {
+		if t.ApplyKeyLimit(&r.KeyLimit, r.PeriodMs, 0); t.violations != before {
 			return fmt.Errorf("invalid limit row for key %q of group %d", r.Key, r.Group)
 		}
 		return nil
@@ -211,6 +221,9 @@ func (t *Table) hashKeys(put func(...uint64)) {
 	}
 	for _, own := range t.keyLimitRecords() {
 		put(uint64(own.Group), codec.TagHash(string(own.Key)), uint64(own.Running)<<32|uint64(own.PerSecond))
+		if own.PeriodMs != 0 {
+			put(uint64(own.PeriodMs))
+		}
 	}
 }
 

@@ -9,9 +9,15 @@ import (
 // NoLimit disables the limit in a field of KeyLimit.
 const NoLimit = math.MaxUint32
 
-// KeyLimit limits how many messages of one key are leased at once (Running) and how many start per second. A Running of
-// 0 pauses the key.
-type KeyLimit struct{ Running, PerSecond uint32 }
+// KeyLimit limits how many messages of one key are leased at once (Running) and how many start per period (Starts). A
+// Running of 0 pauses the key.
+type KeyLimit struct {
+	Running, Starts uint32
+	PeriodMs        uint32 // 0 for a second, and if Starts is NoLimit
+}
+
+// Unlimited is the KeyLimit of a key without limits.
+var Unlimited = KeyLimit{Running: NoLimit, Starts: NoLimit}
 
 // KeyRules are a group's rules for ordering and limits by key, together with its overall rate.
 type KeyRules struct {
@@ -24,7 +30,7 @@ type KeyRules struct {
 }
 
 func (r KeyRules) none() bool {
-	return !r.Ordered && !r.Fair && r.KeyLimit == KeyLimit{NoLimit, NoLimit} && r.Rate.Starts == 0
+	return !r.Ordered && !r.Fair && r.KeyLimit == Unlimited && r.Rate.Starts == 0
 }
 
 // keyedGroup holds the rules of a group that has ordering, fairness, key limits or a rate.
@@ -45,7 +51,7 @@ type ownLimit struct {
 // limitOf returns the key's own limit, or else the group's default. It ignores Ordered.
 func (g *keyedGroup) limitOf(hash uint64) KeyLimit {
 	if hash == NoKey {
-		return KeyLimit{NoLimit, NoLimit}
+		return Unlimited
 	}
 	if own, ok := g.own[hash]; ok {
 		return own.KeyLimit
@@ -59,7 +65,7 @@ func (t *Table) HasKeyRules(group uint32) bool { return t.keyedGroups[group] != 
 // HasRates reports whether a group, or one of its keys, has a rate.
 func (t *Table) HasRates(group uint32) bool {
 	g := t.keyedGroups[group]
-	return g != nil && (g.Rate.Starts != 0 || g.PerSecond != NoLimit || g.numOwnRates > 0)
+	return g != nil && (g.Rate.Starts != 0 || g.Starts != NoLimit || g.numOwnRates > 0)
 }
 
 // HoldsDead reports whether a dead letter blocks its key in a group.
@@ -68,8 +74,9 @@ func (t *Table) HoldsDead(group uint32) bool {
 	return g != nil && g.Ordered && g.HoldDead
 }
 
-// SetKeyRules replaces the key rules of a group. It must be called whenever the group's rules change.
-func (t *Table) SetKeyRules(group uint32, rules KeyRules) {
+// SetKeyRules replaces the key rules of a group. It must be called whenever the group's rules change. stampMs is the
+// lease clock of that change.
+func (t *Table) SetKeyRules(group uint32, rules KeyRules, stampMs int64) {
 	g := t.keyedGroups[group]
 	switch {
 	case g == nil && rules.none(), g != nil && g.KeyRules == rules:
@@ -81,15 +88,21 @@ func (t *Table) SetKeyRules(group uint32, rules KeyRules) {
 	if rules.Ordered && !g.Ordered {
 		t.sortKeyReady(group)
 	}
+	hadLongWaits := g.PeriodMs != 0 && g.KeyLimit != rules.KeyLimit
 	g.KeyRules = rules
+	if hadLongWaits {
+		t.shortenWaits(group, stampMs)
+	}
 	t.dropKeyedGroupIfUnused(group)
 	t.recheckAllKeys()
 }
 
-// ApplyKeyLimit applies a KEY_LIMIT record, which sets or deletes the limit of one key.
-func (t *Table) ApplyKeyLimit(r *codec.KeyLimit) {
+// ApplyKeyLimit applies a KEY_LIMIT record, which sets or deletes the limit of one key, at stampMs on the lease clock.
+// periodMs is 0 unless it is part of a KEY_RATE record.
+func (t *Table) ApplyKeyLimit(r *codec.KeyLimit, periodMs uint32, stampMs int64) {
 	g, hash := t.keyedGroups[r.Group], codec.TagHash(string(r.Key))
 	old, known := ownLimit{}, false
+	hadLongWait := t.LimitOf(r.Group, hash).PeriodMs != 0
 	if g != nil {
 		old, known = g.own[hash]
 	}
@@ -109,24 +122,27 @@ func (t *Table) ApplyKeyLimit(r *codec.KeyLimit) {
 		if r.PerSecond != NoLimit {
 			g.numOwnRates++
 		}
-		g.own[hash] = ownLimit{KeyLimit{r.Running, r.PerSecond}, string(r.Key)}
+		g.own[hash] = ownLimit{KeyLimit{r.Running, r.PerSecond, periodMs}, string(r.Key)}
 	default:
 		t.violate("limit of key %q of group %d: operation %d is unknown or deletes a limit that does not exist",
 			r.Key, r.Group, r.Op)
 		return
 	}
-	if known && old.PerSecond != NoLimit {
+	if known && old.Starts != NoLimit {
 		g.numOwnRates--
 	}
 	t.dropKeyedGroupIfUnused(r.Group)
 	if k := t.keys.find(r.Group, hash); k != 0 {
+		if hadLongWait {
+			t.shortenWait(k, stampMs)
+		}
 		t.refreshKey(k)
 	}
 }
 
 // addKeyedGroup registers a group with empty key rules, and makes all its cursors track keys.
 func (t *Table) addKeyedGroup(group uint32) *keyedGroup {
-	g := &keyedGroup{KeyRules: KeyRules{KeyLimit: KeyLimit{NoLimit, NoLimit}}, own: map[uint64]ownLimit{}}
+	g := &keyedGroup{KeyRules: KeyRules{KeyLimit: Unlimited}, own: map[uint64]ownLimit{}}
 	t.keyedGroups[group] = g
 	for _, slot := range t.ofGroup[group] {
 		for _, ci := range t.queues[slot] {
@@ -184,46 +200,12 @@ func (t *Table) OwnLimits(group uint32) (list []OwnLimit) {
 // KeyLimits returns the number of keys, in all groups, that have a limit of their own.
 func (t *Table) KeyLimits() int { return t.keyLimits }
 
-// The starts of a rate-limited key are spaced evenly. Timers fire a few milliseconds late, so a key may catch up on the
-// starts that it missed in the last slackUs. To compensate, the spacing spreads one second's starts over a second plus
-// slackUs. No second therefore contains more starts than the limit.
-const (
-	slackUs  = 10_000
-	spreadUs = 1_000_000 + slackUs
-)
-
-func periodUs(perSecond uint32) int64 {
-	return (spreadUs + int64(perSecond) - 1) / int64(perSecond)
-}
-
-// startsAt returns how many messages of a key may start at nowMs, given its rate and the time nextUs of its next
-// permitted start.
-func startsAt(nextUs, nowMs int64, perSecond uint32) uint32 {
-	if perSecond == NoLimit {
-		return NoLimit
-	}
-	nowUs := nowMs * 1000
-	from := max(nextUs, nowUs-slackUs)
-	if from > nowUs {
-		return 0
-	}
-	return uint32((nowUs-from)/periodUs(perSecond)) + 1
-}
-
-// nextStart returns the new value of a key's nextUs after one message has started at atMs.
-func nextStart(nextUs, atMs int64, perSecond uint32) int64 {
-	atUs := atMs * 1000
-	// A reclaimed lease starts even if the rate forbids it. The cap keeps such starts from delaying other messages by
-	// more than about a second.
-	return min(max(nextUs, atUs-slackUs)+periodUs(perSecond), atUs+spreadUs)
-}
-
 // LimitOf returns the effective limit of a key: its own or the group's default, with Running at most 1 in an ordered
 // group.
 func (t *Table) LimitOf(group uint32, hash uint64) KeyLimit {
 	g := t.keyedGroups[group]
 	if g == nil {
-		return KeyLimit{NoLimit, NoLimit}
+		return Unlimited
 	}
 	limit := g.limitOf(hash)
 	if g.Ordered && hash != NoKey {

@@ -6,7 +6,7 @@ import (
 )
 
 // This file implements ordering and limits by key. A group can deliver the messages of a key one at a time and in
-// order, or limit how many are leased at once or start per second. A message that must wait for its key is blocked. The
+// order, or limit how many are leased at once or start per period. A message that must wait for its key is blocked. The
 // cursor passes it, so it does not hold up other keys, and it takes 9 bytes (parked.go).
 //
 // A key is active while it has leased, requeued or blocked messages. It has one keyQueue for each cursor in which it
@@ -76,13 +76,6 @@ type keyMember struct {
 }
 
 func (m *keyMember) MapKey() (cursor uint32, offset uint64) { return m.cursor, m.offset }
-
-// idleKey names a key that has no messages left. Its activeKey is kept until its rate no longer delays the next start.
-type idleKey struct {
-	nextUs int64
-	hash   uint64
-	group  uint32
-}
 
 // ensureCursorKeys returns the key state of cursor ci for modification, and creates it if necessary.
 func (t *Table) ensureCursorKeys(ci uint32) *cursorKeys {
@@ -193,9 +186,9 @@ func (t *Table) countKeyStart(k uint32, atMs int64, refundable uint64) {
 	if g == nil {
 		return
 	}
-	if perSecond := g.limitOf(key.hash).PerSecond; perSecond != NoLimit {
+	if limit := g.limitOf(key.hash); limit.Starts != NoLimit {
 		x := t.keys.rows.Mut(k)
-		x.nextUs, x.refundToken = nextStart(key.nextUs, atMs, perSecond), refundable
+		x.nextUs, x.refundToken = limit.nextStart(key.nextUs, atMs), refundable
 	}
 }
 
@@ -259,7 +252,7 @@ func (t *Table) tidyKeyQueue(l uint32) {
 	t.keyWheel.Cancel(k)
 	delete(t.loadedLeasesMs, k)
 	if key := t.keys.rows.At(k); t.delaysStarts(key.nextUs) {
-		t.idleKeys = append(t.idleKeys, idleKey{key.nextUs, key.hash, key.group})
+		t.idleKeys.add(idleKey{key.nextUs, key.hash, key.group})
 	} else {
 		t.keys.remove(k)
 	}
@@ -295,45 +288,26 @@ func (t *Table) unlinkFromKey(l uint32) {
 	}
 }
 
-// delaysStarts reports whether a key whose next start is at nextUs can still delay a grant that follows the latest
-// GRANT_BY_KEY record.
-func (t *Table) delaysStarts(nextUs int64) bool { return nextUs > max(t.grantedMs*1000-slackUs, 0) }
-
-// forgetIdleKeys removes the keys that have no messages and whose rate can no longer delay a grant.
-func (t *Table) forgetIdleKeys() {
-	n := 0
-	for ; n < len(t.idleKeys) && !t.delaysStarts(t.idleKeys[n].nextUs); n++ {
-		idle := &t.idleKeys[n]
-		if k := t.keys.find(idle.group, idle.hash); k != 0 && t.keys.rows.At(k).firstQueue == 0 &&
-			!t.delaysStarts(t.keys.rows.At(k).nextUs) {
-			t.keys.remove(k)
-		}
-	}
-	if t.idleKeys = t.idleKeys[n:]; len(t.idleKeys) == 0 {
-		t.idleKeys = nil
-	}
-}
-
 // roomOfKey returns how many more messages of key k may start at nowMs. If only the key's rate prevents a start,
 // retryAtMs is when the rate allows the next one. Otherwise retryAtMs is 0.
 func (t *Table) roomOfKey(k uint32, nowMs int64) (n uint32, retryAtMs int64) {
-	room, _, perSecond := t.leaseRoomOfKey(k)
+	room, _, limit := t.leaseRoomOfKey(k)
 	if room == 0 {
 		return 0, 0
 	}
 	nextUs := t.keys.rows.At(k).nextUs
-	if n = startsAt(nextUs, nowMs, perSecond); n == 0 {
+	if n = limit.startsAt(nextUs, nowMs); n == 0 {
 		retryAtMs = (nextUs + 999) / 1000
 	}
 	return min(n, room), retryAtMs
 }
 
-// leaseRoomOfKey returns how many more messages of key k may be leased, apart from the key's rate, which is perSecond.
-func (t *Table) leaseRoomOfKey(k uint32) (room, leased, perSecond uint32) {
+// leaseRoomOfKey returns how many more messages of key k may be leased, apart from the rate in its limit.
+func (t *Table) leaseRoomOfKey(k uint32) (room, leased uint32, limit KeyLimit) {
 	key := t.keys.rows.At(k)
 	g := t.keyedGroups[key.group]
 	if g == nil {
-		return NoLimit, 0, NoLimit
+		return NoLimit, 0, Unlimited
 	}
 	var nRequeued, nReady, dead uint32
 	leased = t.holds.perKey[groupKey{key.group, key.hash}]
@@ -344,14 +318,14 @@ func (t *Table) leaseRoomOfKey(k uint32) (room, leased, perSecond uint32) {
 		}
 		leased, nRequeued, nReady, dead = leased+x.leased, nRequeued+x.requeued, nReady+x.ready.count, dead+x.dead
 	}
-	limit := g.limitOf(key.hash)
+	limit = g.limitOf(key.hash)
 	if g.Ordered && key.hash != NoKey {
 		limit.Running = min(limit.Running, 1)
 		if nRequeued > nReady || g.HoldDead && dead > 0 {
 			limit.Running = 0
 		}
 	}
-	return limit.Running - min(limit.Running, leased), leased, limit.PerSecond
+	return limit.Running - min(limit.Running, leased), leased, limit
 }
 
 // refreshKey opens each keyQueue of key k that has messages to deliver if the key may start one, and closes the others.
@@ -424,9 +398,10 @@ func (t *Table) countInOpen(x *keyQueue, delta int) {
 func (t *Table) recheckAllKeys() { t.recheckKeysBelow = t.keys.rows.End() }
 
 // advanceKeys refreshes up to limit keys whose rate timer has fired, and up to limit keys on behalf of recheckAllKeys.
-// It reports whether work remains.
+// It also removes idle keys, and reports whether work remains.
 func (t *Table) advanceKeys(nowMs int64, limit int) (more bool) {
 	more = t.keyWheel.Advance(nowMs, limit, t.refreshKey)
+	more = t.forgetIdleKeys(limit) || more
 	for ; limit > 0 && t.recheckKeysBelow > 1; limit-- {
 		if t.recheckKeysBelow--; t.keys.rows.Used(t.recheckKeysBelow) {
 			t.refreshKey(t.recheckKeysBelow)

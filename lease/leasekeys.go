@@ -65,11 +65,11 @@ func (t *Table) RefundedStart(slot uint32, queue uint16, offset uint64, nowMs in
 		return r, false
 	}
 	key := t.keys.rows.At(t.keyQueues.At(t.keyQueueOf(i)).key)
-	perSecond := t.LimitOf(key.group, key.hash).PerSecond
-	if epoch, _ := t.Number(); perSecond == NoLimit || key.refundToken != e.token || uint32(e.token>>32) != epoch {
+	limit := t.LimitOf(key.group, key.hash)
+	if epoch, _ := t.Number(); limit.Starts == NoLimit || key.refundToken != e.token || uint32(e.token>>32) != epoch {
 		return r, false
 	}
-	r = codec.KeyStartRow{Group: key.group, Key: key.hash, NextUs: key.nextUs - periodUs(perSecond)}
+	r = codec.KeyStartRow{Group: key.group, Key: key.hash, NextUs: key.nextUs - limit.spacingUs()}
 	if r.NextUs <= nowMs*1000-slackUs { // that time delays nothing, and 0 opens the key without waiting for a tick
 		r.NextUs = 0
 	}
@@ -87,7 +87,7 @@ func (t *Table) ApplyKeyStart(r *codec.KeyStartRow) {
 	if k == 0 {
 		k = t.keys.add(activeKey{hash: r.Key, group: r.Group})
 		if r.Key != wholeGroup {
-			t.idleKeys = append(t.idleKeys, idleKey{r.NextUs, r.Key, r.Group})
+			t.idleKeys.add(idleKey{r.NextUs, r.Key, r.Group})
 		}
 	}
 	t.keys.rows.Mut(k).nextUs = r.NextUs

@@ -180,7 +180,7 @@ func TestBecomingOrderedLeavesTheEntriesOfADroppedCursorAlone(t *testing.T) {
 	table.joinKey(first, 7)
 	table.Renew(sub.Topic, []uint64{2})
 	before := *table.entries.At(first)
-	table.SetKeyRules(sub.Group, KeyRules{Ordered: true, KeyLimit: KeyLimit{NoLimit, NoLimit}})
+	table.SetKeyRules(sub.Group, KeyRules{Ordered: true, KeyLimit: Unlimited}, 0)
 	if after := *table.entries.At(first); after != before {
 		t.Errorf("the entry has changed from %+v to %+v", before, after)
 	}

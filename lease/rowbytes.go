@@ -19,7 +19,7 @@ var (
 	pastBytes         = codec.RowBytes(&codec.PastAttemptsRow{Messages: make([]codec.PastAttempts, 1)}) - listRowBytes
 	keysRowBytes      = codec.RowBytes(&codec.KeysRow{})
 	keyedBytes        = codec.RowBytes(&codec.KeysRow{Messages: make([]codec.KeyedMessage, 1)}) - keysRowBytes
-	keyLimitBytes     = codec.RowBytes(&codec.KeyLimit{})
+	keyLimitBytes     = codec.RowBytes(&codec.KeyRate{})
 	keyHoldBytes      = codec.RowBytes(&codec.KeyHolds{Holds: make([]codec.KeyHold, 1)})
 	keyStartBytes     = codec.RowBytes(&codec.KeyStartRow{})
 	endingBytes       = codec.RowBytes(&codec.EndingsRow{Marks: make([]codec.EndingMark, 1)}) - listRowBytes

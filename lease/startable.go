@@ -14,28 +14,29 @@ type Startable struct {
 // LimitsKeys reports whether a group is ordered, or has a limit for some key.
 func (t *Table) LimitsKeys(group uint32) bool {
 	g := t.keyedGroups[group]
-	return g != nil && (g.Ordered || g.KeyLimit != KeyLimit{NoLimit, NoLimit} || len(g.own) > 0)
+	return g != nil && (g.Ordered || g.KeyLimit != Unlimited || len(g.own) > 0)
 }
 
 // StartableOfKey returns how many more messages of a key may start at nowMs on the lease clock, in all queues together.
 func (t *Table) StartableOfKey(group uint32, hash uint64, nowMs int64) Startable {
-	var room, leased, perSecond uint32
+	var room, leased uint32
+	var limit KeyLimit
 	var nextUs int64
 	if k := t.keys.find(group, hash); k != 0 {
-		room, leased, perSecond = t.leaseRoomOfKey(k)
+		room, leased, limit = t.leaseRoomOfKey(k)
 		nextUs = t.keys.rows.At(k).nextUs
 		if sinceMs, loaded := t.loadedLeasesMs[k]; loaded && nextUs == 0 && leased > 0 {
-			nextUs = min(nextStart(0, sinceMs, perSecond), nowMs*1000)
+			nextUs = min(limit.nextStart(0, sinceMs), nowMs*1000)
 		}
 	} else {
-		limit := t.LimitOf(group, hash)
+		limit = t.LimitOf(group, hash)
 		leased = t.holds.perKey[groupKey{group, hash}]
-		room, perSecond = limit.Running-min(limit.Running, leased), limit.PerSecond
+		room = limit.Running - min(limit.Running, leased)
 	}
 	s := Startable{uint64(room), uint64(room)}
-	if perSecond != NoLimit {
-		due := dueStarts(nextUs, nowMs, periodUs(perSecond), leased > 0)
-		s.Due = min(s.Due, max(due, uint64(startsAt(nextUs, nowMs, perSecond))))
+	if limit.Starts != NoLimit {
+		due := dueStarts(nextUs, nowMs, limit.spacingUs(), leased > 0)
+		s.Due = min(s.Due, max(due, uint64(limit.startsAt(nextUs, nowMs))))
 	}
 	return s
 }
@@ -45,7 +46,7 @@ func (t *Table) StartableOfKey(group uint32, hash uint64, nowMs int64) Startable
 // newest lease stands in for its latest start.
 func (t *Table) noteLoadedLease(i uint32) {
 	e, k := t.entries.At(i), t.keyQueues.At(t.keyQueueOf(i)).key
-	if key := t.keys.rows.At(k); e.state != leased || t.LimitOf(key.group, key.hash).PerSecond == NoLimit {
+	if key := t.keys.rows.At(k); e.state != leased || t.LimitOf(key.group, key.hash).Starts == NoLimit {
 		return
 	}
 	if t.loadedLeasesMs == nil {

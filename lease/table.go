@@ -136,7 +136,7 @@ type Table struct {
 	grantedMs        int64
 	keyLimits        int
 	keyLimitBytes    int64 // total length of the keys that have their own limit
-	idleKeys         []idleKey
+	idleKeys         idleKeys
 	keyWheel         *timingwheel.Wheel // fires when the rate of a key allows its next start
 	recheckKeysBelow uint32             // Advance must still refresh the keys below this index
 	holds            keyHolds

@@ -1825,6 +1825,13 @@ func (m *ListKeysAnswer) Append(dst []byte) []byte {
 		dst = appendU32(dst, x.PerSecond)
 		dst = appendShort(dst, x.Key)
 	}
+	if len(m.PeriodsMs) == 0 {
+		return dst
+	}
+	dst = appendCount(dst, len(m.PeriodsMs))
+	for i := range m.PeriodsMs {
+		dst = appendU32(dst, m.PeriodsMs[i])
+	}
 	return dst
 }
 
@@ -1841,6 +1848,19 @@ func (m *ListKeysAnswer) Decode(b []byte) error {
 		x.MostAtOnce = r.u32("most at once")
 		x.PerSecond = r.u32("per second")
 		r.text("key", MaxFieldBytes, &x.Key)
+	}
+	r.list = ""
+	if len(r.b) == 0 {
+		m.PeriodsMs = m.PeriodsMs[:0]
+	} else {
+		m.PeriodsMs = resize(m.PeriodsMs, r.count("periods ms", 4, 0))
+		for i := range m.PeriodsMs {
+			r.entry("periods ms", i)
+			m.PeriodsMs[i] = r.u32("periods ms")
+		}
+		if len(m.PeriodsMs) == 0 {
+			r.fail(Invalid, "periods ms", 0, "is present but empty")
+		}
 	}
 	return r.done()
 }
@@ -4070,6 +4090,10 @@ func (m *SetKeyLimitRequest) Append(dst []byte) []byte {
 	dst = appendU32(dst, m.PerSecond)
 	dst = appendShort(dst, m.Group)
 	dst = appendShort(dst, m.Key)
+	if m.PeriodMs == 0 {
+		return dst
+	}
+	dst = appendU32(dst, m.PeriodMs)
 	return dst
 }
 
@@ -4081,6 +4105,14 @@ func (m *SetKeyLimitRequest) Decode(b []byte) error {
 	m.PerSecond = r.u32("per second")
 	r.text("group", MaxWireNameBytes, &m.Group)
 	r.text("key", MaxFieldBytes, &m.Key)
+	if len(r.b) == 0 {
+		m.PeriodMs = 0
+	} else {
+		m.PeriodMs = r.u32("period ms")
+		if m.PeriodMs == 0 {
+			r.fail(Invalid, "period ms", 0, "is present but zero")
+		}
+	}
 	return r.done()
 }
 

@@ -26,6 +26,8 @@ type BodyError struct {
 	Field  string // for example "filter tags[2] tag"
 	Reason string
 	Detail uint64 // the limit that was exceeded, if any
+
+	isAfterBody bool // the body is valid, but extra bytes follow it
 }
 
 func (e *BodyError) Error() string {

@@ -1,6 +1,6 @@
 // Package protocol defines the wire format between a client and a broker: frames, opcodes, statuses, limits, and the
 // body of every request, answer and push. docs/reference/protocol.md describes the same format. Existing layouts and
-// numbers never change; new fields need a new opcode or a feature bit.
+// numbers never change; new fields need a new opcode or a new version.
 //
 // Encoders return no errors. They panic if a name or a receipt is too long for its length prefix, which Validate or
 // CheckName would have reported. Decoders treat their input as untrusted, and check every length against the remaining
@@ -28,8 +28,12 @@ import (
 //	20  u32  zero
 const HeaderBytes = 24
 
-// Version is the protocol version that this package speaks.
-const Version uint8 = 1
+const (
+	// Version is the version in every frame header, and the oldest protocol version that HELLO can choose.
+	Version uint8 = 1
+	// NewestVersion is the newest protocol version that HELLO can choose.
+	NewestVersion uint8 = 2
+)
 
 const (
 	magic         uint16 = 'L' | 'Q'<<8

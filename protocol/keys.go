@@ -13,13 +13,14 @@ const (
 // SetKeyLimitRequest sets the limits of one order key in a group, which override the group's limits. The answer has no
 // body.
 //
-//wire:layout "SET_KEY_LIMIT request" Delete Running PerSecond Group:name Key
+//wire:layout "SET_KEY_LIMIT request" Delete Running PerSecond Group:name Key PeriodMs:optional
 type SetKeyLimitRequest struct {
 	Delete    bool   // restore the group's limits; Running and PerSecond must be 0
 	Running   uint32 // maximum number of leased messages, or UnlimitedPerKey; 0 pauses the key
-	PerSecond uint32 // maximum number of starts per second, or UnlimitedPerKey
+	PerSecond uint32 // maximum number of starts per second or per PeriodMs, or UnlimitedPerKey
 	Group     string
 	Key       string
+	PeriodMs  uint32 // the period of the rate if it is longer than a second, and otherwise 0; needs version 2
 }
 
 // MaxKeyRate is the largest value of SetKeyLimitRequest.PerSecond other than UnlimitedPerKey.
@@ -33,16 +34,18 @@ type KeyRow struct {
 	Waiting    uint64 // number of blocked messages
 	Own        bool   // the key has its own limits; otherwise the next two fields are the group's
 	MostAtOnce uint32 // maximum number of leased messages, or UnlimitedPerKey
-	PerSecond  uint32 // maximum number of starts per second, or UnlimitedPerKey
+	PerSecond  uint32 // maximum number of starts per second or per the row's period, or UnlimitedPerKey
 	Key        string // empty for the messages without an order key in a fair group
 }
 
 // ListKeysAnswer lists the keys of a group that have their own limits, and up to MaxListedKeys other keys with the most
 // blocked messages. Keys with more blocked messages come first, and the list is truncated to fit a frame.
 //
-//wire:layout "LIST_KEYS answer" Rows
+//wire:layout "LIST_KEYS answer" Rows PeriodsMs:optional
 type ListKeysAnswer struct {
 	Rows []KeyRow
+	// PeriodsMs has the period of each row's rate, or is empty if all are one second. It needs version 2.
+	PeriodsMs []uint32
 }
 
 // MaxListedKeys is the maximum number of keys without their own limits in a LIST_KEYS answer.
@@ -64,10 +67,15 @@ func (m *SetKeyLimitRequest) Validate() error {
 		return invalid(0, "the order key is empty")
 	case len(m.Key) > MaxFieldBytes:
 		return invalid(MaxFieldBytes, "an order key of %d bytes, limit %d", len(m.Key), MaxFieldBytes)
-	case m.Delete && (m.Running != 0 || m.PerSecond != 0):
+	case m.Delete && (m.Running != 0 || m.PerSecond != 0 || m.PeriodMs != 0):
 		return invalid(0, "a request that deletes the limits of a key cannot also set them")
 	case !m.Delete && (m.PerSecond == 0 || m.PerSecond > MaxKeyRate && m.PerSecond != UnlimitedPerKey):
-		return invalid(MaxKeyRate, "%d a second, 1 to %d are legal", m.PerSecond, MaxKeyRate)
+		return invalid(MaxKeyRate, "a rate of %d, but 1 to %d are legal", m.PerSecond, MaxKeyRate)
+	case m.PeriodMs != 0 && (!IsLongPeriod(m.PeriodMs) || m.PeriodMs > MaxKeyRatePerMs):
+		return invalid(MaxKeyRatePerMs, "the period of a key's rate is %s, but must be longer than 1s and at most 1h",
+			TextOfMs(uint64(m.PeriodMs)))
+	case m.PeriodMs != 0 && m.PerSecond == UnlimitedPerKey:
+		return invalid(0, "a key without a rate cannot have a period")
 	}
 	return CheckExistingName("group", m.Group)
 }

@@ -17,6 +17,7 @@ type field struct {
 	Layout  string  `json:"layout,omitempty"`  // the layout of what is in the field
 	Flag    int     `json:"flag,omitempty"`    // it is there only if this bit is set in the field flags
 	Feature string  `json:"feature,omitempty"` // it is there only with this feature
+	Since   int     `json:"since,omitempty"`   // it can be there only from this version of the protocol on
 	Entry   []field `json:"entry,omitempty"`   // of a list
 	Note    string  `json:"note,omitempty"`
 }
@@ -26,6 +27,7 @@ var (
 	ofLayout    = regexp.MustCompile(`\bof the layout ([a-z]+)`)
 	onlyFlag    = regexp.MustCompile(`\bonly with flag (\d+)`)
 	onlyFeature = regexp.MustCompile(`\bonly with the feature ([A-Z_]+)`)
+	fromVersion = regexp.MustCompile(`\bonly from version (\d+)`)
 )
 
 // parseField reads one line of a layout block. entry: it is a field of the entries of the list above.
@@ -50,9 +52,12 @@ func parseField(t *testing.T, layout, line string) (f field, entry bool) {
 	if m := onlyFeature.FindStringSubmatch(f.Note); m != nil {
 		f.Feature = m[1]
 	}
+	if m := fromVersion.FindStringSubmatch(f.Note); m != nil {
+		f.Since, _ = strconv.Atoi(m[1])
+	}
 	kind, optional := strings.CutSuffix(f.Type, "?")
-	if f.Type = kind; optional != (f.Flag != 0 || f.Feature != "") {
-		t.Errorf("%s: %s: a question mark goes with the flag or the feature that it depends on", layout, f.Name)
+	if f.Type = kind; optional != (f.Flag != 0 || f.Feature != "" || f.Since != 0) {
+		t.Errorf("%s: %s: a question mark goes with the flag, feature or version that it depends on", layout, f.Name)
 	}
 	switch f.Type {
 	case "layout":

@@ -29,7 +29,7 @@ func (r *reader) fail(status Status, field string, detail uint64, format string,
 	if r.list != "" {
 		field = fmt.Sprintf("%s[%d] %s", r.list, r.index, field)
 	}
-	r.err = &BodyError{status, r.body, field, fmt.Sprintf(format, args...), detail}
+	r.err = &BodyError{Status: status, Body: r.body, Field: field, Reason: fmt.Sprintf(format, args...), Detail: detail}
 	r.b = nil
 }
 
@@ -42,11 +42,22 @@ func (r *reader) overLimit(field string, n, limit int) {
 	r.fail(TooLarge, field, uint64(limit), "%d, limit %d", n, limit)
 }
 
+// DecodeAnswer decodes the body of an answer. Unlike Decode, it ignores extra bytes at the end, which a later version
+// of the protocol may add.
+func DecodeAnswer(answer Body, b []byte) error {
+	err := answer.Decode(b)
+	if e, ok := err.(*BodyError); ok && e.isAfterBody {
+		return nil
+	}
+	return err
+}
+
 // done returns the first error, or an error if unread bytes remain.
 func (r *reader) done() error {
 	r.list = ""
-	if len(r.b) != 0 {
+	if len(r.b) != 0 && r.err == nil {
 		r.fail(Invalid, "end", 0, "%d bytes too many", len(r.b))
+		r.err.isAfterBody = true
 	}
 	if r.err != nil {
 		return r.err

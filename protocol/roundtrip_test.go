@@ -204,7 +204,7 @@ func TestRoundTrips(t *testing.T) {
 			want := newBody(empty)
 			randomise(rng, reflect.ValueOf(want).Elem(), "")
 			if rules, ok := want.(*GroupRules); ok { // alone it has no list of later rules
-				*rules = rules.Known(0)
+				*rules = rules.Known(NewestVersion, 0)
 			}
 			encoded := want.Append([]byte("before"))
 			if !bytes.HasPrefix(encoded, []byte("before")) {

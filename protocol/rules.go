@@ -7,7 +7,6 @@ const (
 	defaultBackOffMinMs     = 1000
 	defaultBackOffMaxMs     = 5 * 60 * 1000
 	defaultDeadForMs        = 30 * 24 * 60 * 60 * 1000
-	defaultRatePerMs        = 1000
 	defaultMoveMs           = 30_000
 	defaultStalledMs        = 10 * 60 * 1000
 )
@@ -55,10 +54,13 @@ func setDefault(field *uint32, value uint32) {
 }
 
 // Merge applies r as an update to old: each zero field of r keeps the value from old. The caller must validate the
-// result, because a new value may conflict with an old one. Removing the rate also restores the default of its period.
+// result, because a new value may conflict with an old one. Removing a rate also restores the default of its period.
 func (r GroupRules) Merge(old GroupRules) GroupRules {
 	if r.MaxRate == UnlimitedRate && old.RatePerMs != 0 {
-		setDefault(&r.RatePerMs, defaultRatePerMs) // or the period would apply to a later rate
+		setDefault(&r.RatePerMs, DefaultRatePerMs) // or the period would apply to a later rate
+	}
+	if r.MaxKeyRate == UnlimitedPerKey && old.KeyRatePerMs != 0 {
+		setDefault(&r.KeyRatePerMs, DefaultRatePerMs)
 	}
 	for i := range Rules {
 		if x := &Rules[i]; x.get(&r) == 0 {

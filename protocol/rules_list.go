@@ -12,8 +12,11 @@ const lastInLayout = 16
 // laterRules returns the rules that are encoded in the list.
 func laterRules() []Rule { return Rules[lastInLayout:] }
 
-// Known returns r without the rules that a connection with the given features cannot carry.
-func (r GroupRules) Known(features uint64) GroupRules {
+// Known returns r without the rules that a connection with the given version and features cannot carry.
+func (r GroupRules) Known(version uint8, features uint64) GroupRules {
+	if version < 2 {
+		r.KeyRatePerMs = 0
+	}
 	if features&FeatureRuleList == 0 {
 		clearRules(&r, laterRules())
 	}

@@ -32,7 +32,7 @@ type GroupRules struct {
 	Unordered        bool   // clears Ordered in UPDATE_GROUP; never stored
 	OnDead           OnDead // whether a dead letter of an ordered group blocks its key
 	MaxPerKey        uint32 // leased messages per order key; 0 is no limit; UnlimitedPerKey removes it
-	MaxKeyRate       uint32 // starts per second and order key; 0 is no limit; UnlimitedPerKey removes it
+	MaxKeyRate       uint32 // starts per order key and KeyRatePerMs; 0 is no limit; UnlimitedPerKey removes it
 	Unassigned       bool   // clears Assigned in UPDATE_GROUP; never stored
 	MoveMs           uint32 // how long a session has to hand over a reassigned queue
 	StalledMs        uint64 // time without progress after which a lease holder is stalled, or NeverStalled
@@ -41,6 +41,7 @@ type GroupRules struct {
 	RatePerMs        uint32 // the period of MaxRate
 	Fair             bool   // a pop gets the next message of the order key with the fewest leased messages
 	Unfair           bool   // clears Fair in UPDATE_GROUP; never stored
+	KeyRatePerMs     uint32 // the period of MaxKeyRate; needs version 2 of the protocol
 }
 
 // UnlimitedRate in MaxRate removes the limit in UPDATE_GROUP, where 0 keeps the current value. It is never stored.
@@ -247,7 +248,7 @@ var Rules = []Rule{
 	},
 	{
 		Number: 23, Name: "max key rate", Flag: "max-key-rate", Unit: Count, Least: 1, Most: uint64(UnlimitedPerKey), Zero: uint64(UnlimitedPerKey),
-		Meaning:   "maximum number of jobs per order key that start in one second",
+		Meaning:   "maximum number of jobs per order key that start per --key-rate-per",
 		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.MaxKeyRate }),
 	},
 	{
@@ -277,7 +278,7 @@ var Rules = []Rule{
 		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.MaxRate }),
 	},
 	{
-		Number: 29, Name: "rate per", Flag: "rate-per", Default: defaultRatePerMs, Least: 1000, Most: 30 * 24 * 60 * 60 * 1000,
+		Number: 29, Name: "rate per", Flag: "rate-per", Default: DefaultRatePerMs, Least: 1000, Most: 30 * 24 * 60 * 60 * 1000,
 		Meaning:   "period of --max-rate, over which the starts are evenly spaced",
 		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.RatePerMs }),
 	},
@@ -290,6 +291,11 @@ var Rules = []Rule{
 		Number: 31, Name: "unfair", Unit: Switch, Most: 1,
 		Meaning:   "turns off the rule fair",
 		ruleField: boolField(func(r *GroupRules) *bool { return &r.Unfair }),
+	},
+	{
+		Number: 32, Name: "key rate per", Flag: "key-rate-per", Default: DefaultRatePerMs, Least: 1000, Most: MaxKeyRatePerMs,
+		Meaning:   "period of --max-key-rate, over which the starts of a key are evenly spaced",
+		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.KeyRatePerMs }),
 	},
 }
 

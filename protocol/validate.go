@@ -42,9 +42,10 @@ func (m *HelloRequest) Validate() error {
 	switch {
 	case m.MinVersion > m.MaxVersion:
 		return invalid(0, "the minimum protocol version %d is above the maximum %d", m.MinVersion, m.MaxVersion)
-	case m.MinVersion > Version || m.MaxVersion < Version:
-		return &RequestError{Status: Unsupported, Detail: uint64(Version),
-			Message: fmt.Sprintf("protocol versions %d to %d, this broker speaks %d", m.MinVersion, m.MaxVersion, Version)}
+	case m.MinVersion > NewestVersion || m.MaxVersion < Version:
+		return &RequestError{Status: Unsupported, Detail: uint64(NewestVersion),
+			Message: fmt.Sprintf("protocol versions %d to %d, this broker speaks %d to %d",
+				m.MinVersion, m.MaxVersion, Version, NewestVersion)}
 	case len(m.Auth) != 0:
 		return unsupported("authentication")
 	case m.Connection != 0 && m.ClientID == 0:

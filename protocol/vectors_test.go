@@ -134,7 +134,7 @@ func describe(b *strings.Builder, name string, v reflect.Value) {
 		}
 	case reflect.Slice:
 		if v.Len() == 0 && (name == "suspects" || name == "holdups" || name == "endings" || name == "counted" || name == "stalled" ||
-			name == "hand overs" || name == "duplicates" || name == "details") { // without any there is no list
+			name == "hand overs" || name == "duplicates" || name == "details" || name == "periods ms") { // without any there is no list
 			return
 		}
 		fmt.Fprintf(b, "# %s: %d\n", name, v.Len())
@@ -694,7 +694,13 @@ func vectors() []vector {
 			Duplicates: []uint32{1}, Shards: []string{"a", "b"},
 		}).of("DUPLICATES").of("SHARD_LIST"),
 		request("SET_KEY_LIMIT", OpSetKeyLimit, &SetKeyLimitRequest{Running: 20, PerSecond: UnlimitedPerKey, Group: "billing", Key: "customer 7"}),
+		request("SET_KEY_LIMIT", OpSetKeyLimit, &SetKeyLimitRequest{
+			Running: 3, PerSecond: 20, Group: "billing", Key: "customer 7", PeriodMs: 60_000,
+		}).of("a period"),
 		answer("SET_KEY_LIMIT", OpSetKeyLimit, nil),
+		answer("LIST_KEYS", OpListKeys, &ListKeysAnswer{
+			Rows: []KeyRow{{Own: true, MostAtOnce: 3, PerSecond: 20, Key: "customer 7"}}, PeriodsMs: []uint32{60_000},
+		}).of("periods"),
 		request("LIST_KEYS", OpListKeys, &NameRequest{Name: "billing"}),
 		answer("LIST_KEYS", OpListKeys, &ListKeysAnswer{Rows: []KeyRow{
 			{Running: 20, Waiting: 1000, Own: true, MostAtOnce: 21, PerSecond: 22, Key: "customer 7"}, {Waiting: 1, MostAtOnce: 5, PerSecond: UnlimitedPerKey, Key: "c"},

@@ -59,7 +59,7 @@ func (w *walker) walk(fields []field, prefix string) {
 		if f.Flag != 0 && w.numberOf(prefix+"flags")&f.Flag == 0 {
 			continue
 		}
-		if f.Feature != "" && w.at == len(w.b) { // without the feature
+		if (f.Feature != "" || f.Since != 0) && w.at == len(w.b) { // without the feature or the version
 			if f.Type != "list" {
 				w.note(prefix+f.Name, "0", "false", `""`)
 			}

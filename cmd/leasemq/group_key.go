@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -14,20 +15,24 @@ import (
 	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/text/plaintext"
+	"github.com/leasemq/leasemq/internal/text/timetext"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 func (a *app) groupKey() *cobra.Command {
-	var running, rate int
+	var running int
+	var rate keyRate
 	var pause, clear bool
 	c := &cobra.Command{
 		Use:   "key GROUP KEY",
 		Short: "Set or clear the limits of one order key, or pause it",
 		Long: `Sets limits for one order key of a group. They override the group's --max-per-key and
 --max-key-rate, and apply at once; leased jobs continue. A limit that you omit keeps the key's
-current value, or is copied from the group. Setting a limit also ends a pause of the key.
+current value, or is copied from the group. A rate without a period keeps the current period.
+Setting a limit also ends a pause of the key.
 
-  leasemq group key billing customer-7 --running 20 --rate 5
+  leasemq group key billing customer-7 --running 20 --rate 5/s
+  leasemq group key billing customer-7 --rate 100/m
   leasemq group key billing customer-7 --pause
   leasemq group key billing customer-7 --clear`,
 		Args: func(c *cobra.Command, args []string) error {
@@ -62,7 +67,7 @@ current value, or is copied from the group. Setting a limit also ends a pause of
 	})
 	c.Flags().IntVar(&running, "running", 0,
 		"maximum number of leased messages of the key; 0 pauses the key, -1 is no limit")
-	c.Flags().IntVar(&rate, "rate", 0, "maximum number of deliveries of the key per second; -1 is no limit")
+	c.Flags().Var(&rate, "rate", "maximum number of deliveries of the key, such as 5/s or 100/m; -1 is no limit")
 	c.Flags().BoolVar(&pause, "pause", false, "deliver no messages of the key until it gets a new limit")
 	c.Flags().BoolVar(&clear, "clear", false, "remove the key's limits, so that the group's limits apply again")
 	c.MarkFlagsOneRequired("running", "rate", "pause", "clear")
@@ -80,6 +85,7 @@ type keyLine struct {
 	Waiting    uint64 `json:"waiting"`
 	MaxRunning int    `json:"max_running"`
 	Rate       int    `json:"max_rate"`
+	RatePerMs  int64  `json:"rate_per_ms"`
 	Own        bool   `json:"own_limit"`
 }
 
@@ -98,7 +104,8 @@ room. In a fair group, it includes all its ready messages. In JSON, -1 means no 
 			}
 			lines := make([]keyLine, 0, len(keys))
 			for _, k := range keys {
-				lines = append(lines, keyLine{k.Key, k.Running, k.Waiting, k.Limit.Running, k.Limit.PerSecond, k.Own})
+				rate := rateOf(k.Limit)
+				lines = append(lines, keyLine{k.Key, k.Running, k.Waiting, k.Limit.Running, rate.starts, rate.per.Milliseconds(), k.Own})
 			}
 			none := "no message of %s is blocked by its order key"
 			if g, err := plumbing.ShowGroup(ctx, c, args[0]); err == nil && g.Rules.Fair {
@@ -118,7 +125,11 @@ room. In a fair group, it includes all its ready messages. In JSON, -1 means no 
 					if k.Own {
 						of = "the key"
 					}
-					fmt.Fprintf(w, "%s\t%d\t%d\t%s\t%s\t%s\n", cmp.Or(plaintext.Escape(k.Key), "(no key)"), k.Running, k.Waiting, limitText(k.MaxRunning), limitText(k.Rate), of)
+					rate := limitText(k.Rate)
+					if k.Rate > 0 {
+						rate = protocol.TextOfRate(uint32(k.Rate), uint32(k.RatePerMs))
+					}
+					fmt.Fprintf(w, "%s\t%d\t%d\t%s\t%s\t%s\n", cmp.Or(plaintext.Escape(k.Key), "(no key)"), k.Running, k.Waiting, limitText(k.MaxRunning), rate, of)
 				}
 			})
 		}),
@@ -153,7 +164,42 @@ func limitText(n int) string {
 }
 
 // keyChange holds the limits that "group key" names. A nil limit stays as it is.
-type keyChange struct{ running, rate *int }
+type keyChange struct {
+	running *int
+	rate    *keyRate
+}
+
+// keyRate is the rate of a key, and a flag that takes one. per is 0 if the flag names no period.
+type keyRate struct {
+	starts int // or client.NoKeyLimit
+	per    time.Duration
+}
+
+func rateOf(limit client.KeyLimit) keyRate {
+	return keyRate{cmp.Or(limit.Rate, limit.PerSecond), cmp.Or(limit.RatePer, time.Second)}
+}
+
+func (r *keyRate) Type() string { return "rate" }
+
+func (r *keyRate) String() string {
+	if r.starts == client.NoKeyLimit {
+		return keyLimitText(r.starts)
+	}
+	return protocol.TextOfRate(uint32(r.starts), uint32(r.per.Milliseconds()))
+}
+
+func (r *keyRate) Set(s string) error {
+	count, per, err := timetext.Rate(s)
+	if err != nil {
+		return err
+	}
+	starts, err := strconv.Atoi(count)
+	if err != nil {
+		return errRate
+	}
+	*r = keyRate{starts, per}
+	return nil
+}
 
 // changeKeyLimit sets the named limits of a key. The broker replaces both limits at once, so the other one is read
 // first: it is the key's own, or else that of the group.
@@ -166,23 +212,31 @@ func (a *app) changeKeyLimit(ctx context.Context, c *client.Client, group, key s
 	if err != nil {
 		return err
 	}
-	ofGroup := client.KeyLimit{Running: groupLimit(g.Rules.MaxPerKey), PerSecond: groupLimit(g.Rules.MaxKeyRate)}
+	ofGroup := client.KeyLimit{
+		Running: groupLimit(g.Rules.MaxPerKey),
+		Rate:    groupLimit(g.Rules.MaxKeyRate), RatePer: time.Duration(g.Rules.KeyRatePerMs) * time.Millisecond,
+	}
 	old := ofGroup
 	i := slices.IndexFunc(keys, func(k client.Key) bool { return k.Own && k.Key == key })
 	own := i >= 0
 	if own {
 		old = keys[i].Limit
 	}
-	limit := old
+	limit := client.KeyLimit{Running: old.Running}
 	if old.Running == 0 {
 		limit.Running = ofGroup.Running
 	}
 	if change.running != nil {
 		limit.Running = *change.running
 	}
+	rate := rateOf(old)
 	if change.rate != nil {
-		limit.PerSecond = *change.rate
+		rate = keyRate{change.rate.starts, cmp.Or(change.rate.per, rate.per)}
 	}
+	if rate.starts == client.NoKeyLimit {
+		rate.per = time.Second
+	}
+	limit.Rate, limit.RatePer = rate.starts, rate.per
 	if err := c.SetKeyLimit(ctx, group, key, limit); err != nil {
 		return err
 	}
@@ -190,15 +244,17 @@ func (a *app) changeKeyLimit(ctx context.Context, c *client.Client, group, key s
 	switch paused := limit.Running == 0; {
 	case old.Running == 0 && !paused:
 		a.note("leasemq: this ended the pause of the key; its limits are now --running %s and --rate %s",
-			keyLimitText(limit.Running), keyLimitText(limit.PerSecond))
+			keyLimitText(limit.Running), &rate)
 	case paused && own && old.Running != 0 && old.Running != ofGroup.Running && !g.Rules.Ordered:
 		a.note("leasemq: the pause replaced the key's own limit; --running %d ends the pause and restores it", old.Running)
 	case !own && change.running == nil && limit.Running != client.NoKeyLimit:
 		a.note("leasemq: the key keeps the group's limit as its own --running %d, even if --max-per-key changes",
 			limit.Running)
-	case !own && !paused && change.rate == nil && limit.PerSecond != client.NoKeyLimit:
-		a.note("leasemq: the key keeps the group's limit as its own --rate %d, even if --max-key-rate changes",
-			limit.PerSecond)
+	case !own && !paused && change.rate == nil && rate.starts != client.NoKeyLimit:
+		a.note("leasemq: the key keeps the group's limit as its own --rate %s, even if --max-key-rate changes", &rate)
+	}
+	if change.rate != nil && change.rate.per == 0 && rate.per != time.Second {
+		a.note("leasemq: the rate is now %s, because the key keeps its period", &rate)
 	}
 	if g.Rules.Ordered && change.running != nil && limit.Running != 0 && limit.Running != 1 {
 		a.note("leasemq: --running has no effect while the group is ordered: one message of a key runs at a time")

@@ -111,3 +111,40 @@ func TestGroupKeyKeepsTheLimitThatItDoesNotName(t *testing.T) {
 		}
 	})
 }
+
+func TestAKeysRateKeepsItsPeriod(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		at(t, b, "", "group", "create", "g", "--max-key-rate", "20/m")
+		wantAll(t, at(t, b, "", "group", "show", "g").stdout, "20 per 1m0s")
+		for _, step := range []struct{ flags, rate, note string }{
+			{"--running 3", "20/m", "its own --rate 20/m"},
+			{"--rate 100/15m", "100/15m", ""},
+			{"--pause", "100/15m", "ends the pause"},
+			{"--rate 50", "50/15m", "keeps its period"},
+			{"--rate 5/s", "5", ""},
+			{"--rate 1/h", "1/h", ""},
+			{"--rate -1", "-", ""},
+		} {
+			r := at(t, b, "", append([]string{"group", "key", "g", "a"}, strings.Fields(step.flags)...)...)
+			_, row, _ := strings.Cut(at(t, b, "", "group", "keys", "g").stdout, "\n")
+			if rate := strings.Fields(row)[4]; rate != step.rate || !strings.Contains(r.stderr, step.note) || step.note == "" && r.stderr != "" {
+				t.Errorf("%s: rate %q, want %q; note %q, want %q", step.flags, rate, step.rate, r.stderr, step.note)
+			}
+		}
+		wantAll(t, at(t, b, "", "group", "update", "g", "--max-key-rate", "30").stderr, "30 per 1m0s", "keeps its --key-rate-per")
+		applied(t, b, "groups: {g: {max-key-rate: 7/h}}")
+		wantAll(t, at(t, b, "", "group", "show", "g", "-o", "json").stdout, `"max_key_rate":7`, `"key_rate_per_ms":3600000`)
+
+		for line, says := range map[string]string{
+			"group create h --max-key-rate 2 --rate-per 1m":        "write the rate per key as 2/m",
+			"group create h --max-key-rate 2/2h":                   "at most 1h",
+			"group create h --max-key-rate 2/m --key-rate-per 10s": "name different periods",
+			"group key g a --rate 2/2h":                            "from 1s to 1h",
+			"group key g a --rate 0/m":                             "1 to 100000",
+			"group key g a --rate many":                            "such as 20/m",
+		} {
+			fails(t, exitUsage, says, strings.Fields(line+" --addr "+b.Addr)...)
+		}
+	})
+}

@@ -45,9 +45,9 @@ type ruleFlag struct {
 	rule  *protocol.Rule
 	typed string
 	value uint64 // as in protocol.GroupRules
-	// period is the flag --rate-per, if this is --max-rate. A value such as 100/m sets both.
-	period  *ruleFlag
-	implied bool // --max-rate has set this flag
+	// period is the flag of the period, if this is a rate. A value such as 100/m sets both.
+	period    *ruleFlag
+	impliedBy *protocol.Rule // the rate that has set this flag, if any
 }
 
 func (f *ruleFlag) String() string { return f.typed }
@@ -87,8 +87,8 @@ func (f *ruleFlag) Set(s string) (err error) {
 		return err
 	case protocol.Milliseconds:
 		before := f.value
-		if f.typed, f.value, err = f.duration(s); err == nil && f.implied && f.value != before {
-			return errTwoPeriods
+		if f.typed, f.value, err = f.duration(s); err == nil && f.impliedBy != nil && f.value != before {
+			return twoPeriods(f.impliedBy)
 		}
 	case protocol.Moment:
 		f.typed, f.value, err = f.moment(s)
@@ -142,7 +142,7 @@ func (f *ruleFlag) numberOrRate(s string) (typed string, n uint64, err error) {
 	if f.period != nil {
 		var per time.Duration
 		if s, per, err = timetext.Rate(s); err == nil && per != 0 {
-			err = f.period.setPeriod(per)
+			err = f.period.setPeriod(f.rule, per)
 		}
 		if err != nil {
 			return "", 0, err
@@ -150,24 +150,31 @@ func (f *ruleFlag) numberOrRate(s string) (typed string, n uint64, err error) {
 	}
 	if typed, n, err = f.number(s); errors.Is(err, strconv.ErrSyntax) {
 		err = errors.New("a whole number is needed")
-		if f.rule.Flag == "max-key-rate" {
-			err = errors.New("a whole number of jobs per second is needed, such as 5")
+		if f.rule.Period() != nil {
+			err = errRate
 		}
 	}
 	return typed, n, err
 }
 
-// setPeriod sets --rate-per to the period of a rate such as 100/m.
-func (f *ruleFlag) setPeriod(per time.Duration) error {
+// setPeriod sets f to the period of a rate such as 100/m.
+func (f *ruleFlag) setPeriod(rate *protocol.Rule, per time.Duration) error {
+	if uint64(per.Milliseconds()) > f.rule.Most {
+		return fmt.Errorf("the period can be at most %s", protocol.TextOfMs(f.rule.Most))
+	}
 	if f.typed != "" && f.value != uint64(per.Milliseconds()) {
-		return errTwoPeriods
+		return twoPeriods(rate)
 	}
 	err := f.Set(per.String())
-	f.implied = true
+	f.impliedBy = rate
 	return err
 }
 
-var errTwoPeriods = errors.New("--max-rate and --rate-per name different periods")
+var errRate = errors.New("a whole number is needed, or a rate such as 20/m")
+
+func twoPeriods(rate *protocol.Rule) error {
+	return fmt.Errorf("--%s and --%s name different periods", rate.Flag, rate.Period().Flag)
+}
 
 func (f *ruleFlag) number(s string) (typed string, n uint64, err error) {
 	if most := f.rule.Unlimited; most != 0 {
@@ -200,8 +207,8 @@ func newRuleFlags(flags *pflag.FlagSet) (all ruleFlags) {
 		if x.Unit == protocol.Count && x.Unlimited != 0 {
 			usage += ", -1 for any number"
 		}
-		if x.Flag == "max-rate" {
-			usage += "; 100/m also sets --rate-per"
+		if period := x.Period(); period != nil {
+			usage += "; 100/m also sets --" + period.Flag
 		}
 		byDefault := x.Default
 		if x.Named { // the broker stores Default, but does not enforce it
@@ -214,7 +221,11 @@ func newRuleFlags(flags *pflag.FlagSet) (all ruleFlags) {
 		}
 		all = append(all, f)
 	}
-	all.named("max-rate").period = all.named("rate-per")
+	for _, f := range all {
+		if period := f.rule.Period(); period != nil {
+			f.period = all.named(period.Flag)
+		}
+	}
 	return all
 }
 
@@ -296,11 +307,11 @@ func (s *rulesShown) text(w io.Writer) {
 			text = attemptLimit(r.MaxFailures) + ", " + attemptLimit(r.MaxExpiries) + ", " + attemptLimit(r.MaxSessionLosses)
 		case "max-in-flight":
 			label = "max in flight per queue"
-		case "max-rate":
-			if r.MaxRate != 0 {
-				text += " per " + spelled(uint64(r.RatePerMs))
+		case "max-rate", "max-key-rate":
+			if x.Get(r) != 0 {
+				text += " per " + spelled(cmp.Or(x.Period().Get(r), protocol.DefaultRatePerMs))
 			}
-		case "back-off-min", "back-off-max", "max-expiries", "max-session-losses", "rate-per":
+		case "back-off-min", "back-off-max", "max-expiries", "max-session-losses", "rate-per", "key-rate-per":
 			continue
 		}
 		fmt.Fprintf(w, "%s\t%s\n", label, text)
@@ -422,9 +433,12 @@ func (a *app) warnOfRules(ctx context.Context, c *client.Client, group string, a
 			a.note("leasemq: --move-within has no effect without --assigned")
 		case name == "rate-per" && g.Rules.MaxRate == 0:
 			a.note("leasemq: --rate-per has no effect without --max-rate")
-		case name == "max-rate" && g.Rules.MaxRate != 0 && asked.RatePerMs == 0 && g.Rules.RatePerMs != 1000:
-			a.note("leasemq: the rate is now %d per %s, because the group keeps its --rate-per", g.Rules.MaxRate,
-				spelled(uint64(g.Rules.RatePerMs)))
+		case name == "key-rate-per" && g.Rules.MaxKeyRate == 0:
+			a.note("leasemq: --key-rate-per has no effect without --max-key-rate")
+		case f.period != nil && f.rule.Get(&g.Rules) != 0 && f.period.rule.Get(asked) == 0 &&
+			f.period.rule.Get(&g.Rules) > protocol.DefaultRatePerMs:
+			a.note("leasemq: the rate is now %d per %s, because the group keeps its --%s", f.rule.Get(&g.Rules),
+				spelled(f.period.rule.Get(&g.Rules)), f.period.rule.Flag)
 		case name == "on-dead" && g.Rules.OnDead == protocol.OnDeadHold && !g.Rules.Ordered:
 			a.note("leasemq: --on-dead hold has no effect without --ordered")
 		}

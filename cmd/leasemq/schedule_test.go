@@ -258,7 +258,7 @@ schedules:
 			"groups: {g: {max-rate: 100/m, rate-per: 1h}}":                 "different periods",
 			"groups: {g: {max-rate: 100/year}}":                            "a rate like 100/s",
 			"groups: {g: {max-rate: 100/60d}}":                             "the period of max-rate is invalid",
-			"groups: {g: {max-key-rate: 5/s}}":                             "a whole number of jobs per second",
+			"groups: {g: {max-key-rate: 5/2h}}":                            "the period of max-key-rate is invalid",
 			"groups: {g: {max-failures: three}}":                           "a whole number is needed",
 		} {
 			s.says(text, "apply -", exitUsage, says)

@@ -44,7 +44,7 @@ func (f formatInfo) String() string {
 func versionNow() versionInfo {
 	commit, modified := builtFrom()
 	return versionInfo{
-		version(), int(protocol.Version), runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH,
+		version(), int(protocol.NewestVersion), runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH,
 		commit, modified, formatOf(mmaplog.Formats()), formatOf(snapshot.Formats()), formatOf(replica.Formats()),
 	}
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -257,7 +258,7 @@ func workRulesParser(defaultProfile string) work.ParseRules {
 		}
 		stated = heartbeats.complete(rules.rules())
 		all = profile.complete(stated)
-		return stated, all, all.Validate()
+		return stated, all, cmp.Or(all.Validate(), all.CheckPeriods())
 	}
 }
 

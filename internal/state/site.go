@@ -20,7 +20,7 @@ func (st *State) Site() sites.Facts {
 	}
 	keys := map[string]sites.Value{}
 	for _, x := range st.Leases.OwnLimits(st.Sessions.SitesGroup()) {
-		keys[x.Key] = sites.Value{High: x.Running, Low: x.PerSecond}
+		keys[x.Key] = sites.Value{High: x.Running, Low: x.Starts}
 	}
 	return sites.FromKeys(keys)
 }

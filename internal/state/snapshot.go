@@ -217,7 +217,7 @@ func (l *Loader) loadRow(kind codec.RowKind, b []byte) error {
 			return err
 		}
 		err := l.st.Sessions.LoadGroupRules(&r)
-		l.st.setKeyRules(r.ID)
+		l.st.setKeyRules(r.ID, 0)
 		return err
 	case codec.RowSession:
 		var r codec.SessionRow

@@ -177,14 +177,12 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 		st.applyGroup(h, r)
 	case *codec.GroupRules:
 		err := st.Sessions.GroupRules(r, h.WallMs, st.Leases.NewestToken())
-		st.setKeyRules(r.ID)
+		st.setKeyRules(r.ID, h.LeaseMs)
 		return err
 	case *codec.KeyLimit:
-		if _, ok := st.Sessions.GroupByID(r.Group); !ok {
-			st.violate("key limit for unknown group %d", r.Group)
-			return nil
-		}
-		st.Leases.ApplyKeyLimit(r)
+		st.applyKeyLimit(r, 0, h.LeaseMs)
+	case *codec.KeyRate:
+		st.applyKeyLimit(&r.KeyLimit, r.PeriodMs, h.LeaseMs)
 	case *codec.KeyHolds:
 		st.Leases.ApplyKeyHolds(r)
 	case *codec.KeyStartRow:
@@ -382,8 +380,16 @@ func (st *State) applyRetain(h *codec.Header, r *codec.Retain) {
 	}
 }
 
+func (st *State) applyKeyLimit(r *codec.KeyLimit, periodMs uint32, stampMs int64) {
+	if _, ok := st.Sessions.GroupByID(r.Group); !ok {
+		st.violate("key limit for unknown group %d", r.Group)
+		return
+	}
+	st.Leases.ApplyKeyLimit(r, periodMs, stampMs)
+}
+
 // setKeyRules passes a group's rules on ordering, per-key limits and rate to the lease table.
-func (st *State) setKeyRules(group uint32) {
+func (st *State) setKeyRules(group uint32, stampMs int64) {
 	g, ok := st.Sessions.GroupByID(group)
 	if !ok {
 		return
@@ -398,11 +404,15 @@ func (st *State) setKeyRules(group uint32) {
 	if g.Rules.MaxRate != 0 {
 		rate = lease.GroupRate{Starts: g.Rules.MaxRate, PerMs: g.Rules.RatePerMs}
 	}
+	ofKeys := lease.KeyLimit{Running: limit(g.Rules.MaxPerKey), Starts: limit(g.Rules.MaxKeyRate)}
+	if g.Rules.MaxKeyRate != 0 && protocol.IsLongPeriod(g.Rules.KeyRatePerMs) {
+		ofKeys.PeriodMs = g.Rules.KeyRatePerMs
+	}
 	st.Leases.SetKeyRules(group, lease.KeyRules{
 		Rate: rate, Fair: g.Rules.Fair,
 		Ordered: g.Rules.Ordered, HoldDead: g.Rules.OnDead == protocol.OnDeadHold,
-		KeyLimit: lease.KeyLimit{Running: limit(g.Rules.MaxPerKey), PerSecond: limit(g.Rules.MaxKeyRate)},
-	})
+		KeyLimit: ofKeys,
+	}, stampMs)
 }
 
 func (st *State) applyGrant(h *codec.Header, r *codec.Grant, apply func(holder uint32)) {

@@ -35,6 +35,19 @@ def test_a_wrong_rule_ends_the_worker(project, capfd, rule, says):
     assert re.search(says, capfd.readouterr().err)
 
 
+def test_the_rate_of_a_key_has_a_period(project):
+    project.write('app.handler("t", group="g", max_key_rate="20/m")(print)')
+    project.drain()
+    rules = project.rules("g")
+    assert (rules["max_key_rate"], rules["key_rate_per_ms"]) == (20, 60_000)
+
+
+def test_the_period_of_the_group_is_refused_beside_the_rate_of_a_key(project, capfd):
+    project.write('app.handler("t", group="g", max_key_rate=2, rate_per="1m")(print)')
+    assert project.start().wait(PATIENCE) == 1
+    assert "write the rate per key as 2/m" in capfd.readouterr().err
+
+
 def test_a_rule_of_the_wrong_type_is_named():
     with pytest.raises(TypeError, match=r"^max_failures must be"):
         leasemq.App().handler("t", group="g", max_failures=[3])

@@ -237,13 +237,11 @@ func keyOptions(r *protocol.SetKeyLimitRequest) string {
 		return "--clear"
 	}
 	var list []string
-	for _, x := range []struct {
-		flag  string
-		value uint32
-	}{{"--running", r.Running}, {"--rate", r.PerSecond}} {
-		if x.value != protocol.UnlimitedPerKey {
-			list = append(list, fmt.Sprintf("%s %d", x.flag, x.value))
-		}
+	if r.Running != protocol.UnlimitedPerKey {
+		list = append(list, fmt.Sprintf("--running %d", r.Running))
+	}
+	if r.PerSecond != protocol.UnlimitedPerKey {
+		list = append(list, "--rate "+protocol.TextOfRate(r.PerSecond, r.PeriodMs))
 	}
 	return strings.Join(list, " ")
 }

@@ -303,6 +303,7 @@ func (l *Loop) hello(c *conn, h protocol.Header, call request.Call, b []byte) {
 	default:
 		if !c.greeted {
 			c.greeted, c.pops.Features, c.clientInfo = true, r.Features&offeredFeatures(c.peer), r.ClientInfo
+			c.pops.Version = min(r.MaxVersion, protocol.NewestVersion)
 			l.front.OutboxRelays.NoteHello(c.clientInfo)
 		}
 		features := c.pops.Features
@@ -316,7 +317,7 @@ func (l *Loop) hello(c *conn, h protocol.Header, call request.Call, b []byte) {
 			features &^= protocol.FeatureRelayed
 		}
 		a := protocol.HelloAnswer{
-			Version: protocol.Version, Features: features, BrokerID: l.front.Identity(), Epoch: l.front.Epoch(),
+			Version: c.pops.Version, Features: features, BrokerID: l.front.Identity(), Epoch: l.front.Epoch(),
 			CreditBytes: uint32(l.front.Limits.CreditBytes), MaxFrameBytes: protocol.MaxFrameBytes,
 			MaxBodyBytes: uint32(l.front.Limits.MaxBodyBytes),
 		}

@@ -35,6 +35,7 @@ type Receiver interface {
 type Conn struct {
 	Receiver
 	Features uint64 // negotiated with the client
+	Version  uint8  // of the protocol, negotiated with the client
 
 	waits         waits.Conn // for jobs
 	waiting       waitlist.Conn[*Pop]

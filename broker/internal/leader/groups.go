@@ -20,7 +20,7 @@ import (
 func (ad *admin) createGroup(name string, rules protocol.GroupRules) error {
 	named := rules.Names()
 	rules = rules.WithDefaults()
-	if err := cmp.Or(protocol.CheckName("group", name), rules.Validate()); err != nil {
+	if err := cmp.Or(protocol.CheckName("group", name), ad.checkRules(rules), rules.CheckPeriods()); err != nil {
 		return err
 	}
 	if name == sites.Group {
@@ -37,6 +37,20 @@ func (ad *admin) createGroup(name string, rules protocol.GroupRules) error {
 		return err
 	}
 	ad.writeRules(codec.OpCreate, ad.State.Sessions.NextGroupID(), name, protocol.GroupRules{}, rules, named)
+	return nil
+}
+
+// checkRules returns an error if the complete rules of a group are invalid, or if the log cannot store them yet.
+func (ad *admin) checkRules(rules protocol.GroupRules) error {
+	return cmp.Or(rules.Validate(), ad.checkKeyPeriod(rules.KeyRatePerMs))
+}
+
+// checkKeyPeriod refuses a period of a key's rate that some node of the cluster could not read.
+func (ad *admin) checkKeyPeriod(perMs uint32) error {
+	if protocol.IsLongPeriod(perMs) && ad.Journal.Format() < codec.KeyPeriodFormat {
+		return request.Refusal(protocol.Unsupported, 0, "a rate per key can have a period other than a second only "+
+			"when all nodes of the cluster run version 0.12 or later: upgrade them")
+	}
 	return nil
 }
 
@@ -78,7 +92,11 @@ func (ad *admin) updateGroup(o *request.Request, r *protocol.GroupRequest) {
 	}
 	old := g.Rules.GroupRules
 	rules := r.Rules.Merge(old)
-	if o.Refused(rules.Validate()) || o.Refused(ad.Tx.Admit(node.NewState(node.SmallRecordBytes))) {
+	if o.Refused(ad.checkRules(rules)) || o.Refused(ad.Tx.Admit(node.NewState(node.SmallRecordBytes))) {
+		return
+	}
+	// An older release may have stored a misplaced period, which must not prevent other changes.
+	if (old.CheckPeriods() == nil || r.Rules.RatePerMs != 0) && o.Refused(rules.CheckPeriods()) {
 		return
 	}
 	if rules.Assigned != old.Assigned && !ad.mayChangeMode(o, &g, rules.Assigned) {
@@ -142,6 +160,9 @@ func (ad *admin) setKeyLimit(o *request.Request, r *protocol.SetKeyLimitRequest)
 	case !r.Delete && g.Rules.Assigned:
 		o.Refuse(protocol.GroupModeConflict, 0, "the group has assigned queues, which are read in order, "+
 			"so it cannot limit keys: leasemq group pause stops all delivery")
+	case r.PeriodMs != 0 && o.Version < 2:
+		o.Refuse(protocol.Invalid, 0, "the period of a key's rate needs version 2 of the protocol")
+	case o.Refused(ad.checkKeyPeriod(r.PeriodMs)):
 	case !own && ad.State.Leases.KeyLimits() >= maxKeyLimits:
 		o.Refuse(protocol.LimitExceeded, maxKeyLimits, fmt.Sprintf("%d keys have limits of their own", maxKeyLimits))
 	default:
@@ -160,7 +181,11 @@ func (ad *admin) setKeyLimit(o *request.Request, r *protocol.SetKeyLimitRequest)
 		rec.Op = codec.OpDelete
 	}
 	hadKeyRules := ad.State.Leases.HasKeyRules(g.ID)
-	ad.Tx.Append(&rec)
+	if r.PeriodMs != 0 {
+		ad.Tx.Append(&codec.KeyRate{PeriodMs: r.PeriodMs, KeyLimit: rec})
+	} else {
+		ad.Tx.Append(&rec)
+	}
 	if !hadKeyRules {
 		ad.keys.FindUnkeyed(g.ID)
 		ad.keys.LearnKeys(g.ID)

@@ -45,21 +45,8 @@ var statables = []statable{
 	}),
 	lowerLimit("max-in-flight"),
 	lowerLimit("max-per-key"),
-	lowerLimit("max-key-rate"),
-	{
-		number: ruleWithFlag("max-rate").Number, isLimit: true,
-		value: func(stated *protocol.GroupRules) uint64 {
-			if stated.MaxRate == 0 {
-				return 0
-			}
-			return uint64(stated.MaxRate)<<32 | uint64(stated.RatePerMs)
-		},
-		apply: func(update, stated, current *protocol.GroupRules) {
-			if current.MaxRate == 0 || uint64(stated.MaxRate)*uint64(current.RatePerMs) < uint64(current.MaxRate)*uint64(stated.RatePerMs) {
-				update.MaxRate, update.RatePerMs = stated.MaxRate, stated.RatePerMs
-			}
-		},
-	},
+	lowerRate("max-key-rate"),
+	lowerRate("max-rate"),
 }
 
 func ruleWithFlag(flag string) *protocol.Rule {
@@ -81,9 +68,28 @@ func lowerLimit(flag string) statable {
 	}}
 }
 
+// lowerRate returns a rate that is applied, with its period, if the group has no rate or a higher one.
+func lowerRate(flag string) statable {
+	rate := ruleWithFlag(flag)
+	period := rate.Period()
+	value := func(r *protocol.GroupRules) uint64 {
+		if rate.Get(r) == 0 || flag == "max-key-rate" && !protocol.IsLongPeriod(r.KeyRatePerMs) {
+			return rate.Get(r) // as format 14 has stored it
+		}
+		return rate.Get(r)<<32 | period.Get(r)
+	}
+	return statable{rate.Number, true, value, func(update, stated, current *protocol.GroupRules) {
+		if rate.Get(current) == 0 || rate.Get(stated)*period.Get(current) < rate.Get(current)*period.Get(stated) {
+			rate.Set(update, rate.Get(stated))
+			period.Set(update, period.Get(stated))
+		}
+	}}
+}
+
 // newlyStated returns the stated values that a group has not seen before, and the update that they cause.
 func newlyStated(stated, current protocol.GroupRules, seen []codec.Rule) (values []codec.Rule, update protocol.GroupRules) {
-	stated.RatePerMs = cmp.Or(stated.RatePerMs, uint32(ruleWithFlag("rate-per").Default))
+	stated.RatePerMs = cmp.Or(stated.RatePerMs, protocol.DefaultRatePerMs)
+	stated.KeyRatePerMs = cmp.Or(stated.KeyRatePerMs, protocol.DefaultRatePerMs)
 	stated = stated.Merge(protocol.GroupRules{}) // drops the values that remove a limit
 	for _, x := range statables {
 		value := x.value(&stated)

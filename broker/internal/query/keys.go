@@ -41,11 +41,22 @@ func (qs *Queries) listKeys(o *request.Request, r *protocol.NameRequest) {
 	for _, own := range qs.State.Leases.OwnLimits(g.ID) {
 		names[codec.TagHash(own.Key)] = own.Key
 	}
-	user := o.User
+	user, version := o.User, o.Version
 	o.Lookup(&qs.FindWorkers, func() (protocol.Body, error) {
 		a := qs.keysOf(g.ID, names, user)
+		if version < 2 {
+			roundToSeconds(&a)
+		}
 		return &a, nil
 	})
+}
+
+// roundToSeconds rounds each rate up to whole starts per second, for a client that knows no other period.
+func roundToSeconds(a *protocol.ListKeysAnswer) {
+	for i, perMs := range a.PeriodsMs {
+		a.Rows[i].PerSecond = uint32((uint64(a.Rows[i].PerSecond)*1000 + uint64(perMs) - 1) / uint64(perMs))
+	}
+	a.PeriodsMs = nil
 }
 
 // keysOf scans all keys of a group. It takes the lock for each slice of them.
@@ -111,9 +122,13 @@ func (qs *Queries) keysOf(group uint32, names map[uint64]string, user *access.Us
 			}
 		}
 		a.Rows = append(a.Rows, protocol.KeyRow{
-			Running: k.Running, Waiting: k.Waiting, Own: isOwn, MostAtOnce: k.Limit.Running, PerSecond: k.Limit.PerSecond, Key: name,
+			Running: k.Running, Waiting: k.Waiting, Own: isOwn, MostAtOnce: k.Limit.Running, PerSecond: k.Limit.Starts, Key: name,
 		})
+		a.PeriodsMs = append(a.PeriodsMs, cmp.Or(k.Limit.PeriodMs, protocol.DefaultRatePerMs))
 		bytes += 32 + len(name)
+	}
+	if !slices.ContainsFunc(a.PeriodsMs, protocol.IsLongPeriod) {
+		a.PeriodsMs = nil
 	}
 	return a
 }

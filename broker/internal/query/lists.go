@@ -105,7 +105,7 @@ func (qs *Queries) showRules(o *request.Request, r *protocol.NameRequest) {
 		}
 	}
 	rules.Fair = rules.Fair && o.Features&protocol.FeatureFair != 0
-	a := protocol.GroupRequest{Name: r.Name, Rules: rules}
+	a := protocol.GroupRequest{Name: r.Name, Rules: rules.Known(o.Version, protocol.FeatureRuleList)}
 	o.Reply(&a)
 }
 
@@ -121,7 +121,7 @@ func (qs *Queries) showGroup(o *request.Request, r *protocol.NameRequest) {
 		return
 	}
 	rules := qs.shownRules(g.Rules.GroupRules)
-	a := protocol.ShowGroupAnswer{Name: r.Name, ID: g.ID, Version: g.Version, Rules: rules.Known(o.Features)}
+	a := protocol.ShowGroupAnswer{Name: r.Name, ID: g.ID, Version: g.Version, Rules: rules.Known(o.Version, o.Features)}
 	if g.Live == 0 {
 		a.IdleMs = uint64(max(qs.DelayNowMs()-g.IdleMs, 0))
 	}

@@ -95,6 +95,7 @@ type Request struct {
 	Call
 	Client     Client
 	Features   uint64       // that the client and the broker have agreed on
+	Version    uint8        // of the protocol, on which they have agreed
 	User       *access.User // nil if the broker has no users
 	Create     bool         // a missing topic or group may be created
 	Reserved   int          // bytes of the log's buffer that were promised to it

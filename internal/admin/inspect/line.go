@@ -449,19 +449,17 @@ func (d *describer) others(l *Line, rec codec.StateRecord) {
 		l.Group = d.names.group(r.Group)
 		d.touched.groups = append(d.touched.groups, r.Group)
 		fmt.Fprintf(&t, "%d values that workers have stated", len(r.Rules))
+	case *codec.KeyRate:
+		l.Group = d.names.group(r.Group)
+		d.touched.groups = append(d.touched.groups, r.Group)
+		fmt.Fprintf(&t, "key %q: %s at once, %s", r.Key, keyLimitText(r.Running), protocol.TextOfRate(r.PerSecond, r.PeriodMs))
 	case *codec.KeyLimit:
 		l.Group = d.names.group(r.Group)
 		d.touched.groups = append(d.touched.groups, r.Group)
-		limit := func(n uint32) string {
-			if n == math.MaxUint32 {
-				return "any number"
-			}
-			return strconv.Itoa(int(n))
-		}
 		if r.Op == codec.OpDelete {
 			fmt.Fprintf(&t, "key %q has the limits of its group", r.Key)
 		} else {
-			fmt.Fprintf(&t, "key %q: %s at once, %s a second", r.Key, limit(r.Running), limit(r.PerSecond))
+			fmt.Fprintf(&t, "key %q: %s at once, %s a second", r.Key, keyLimitText(r.Running), keyLimitText(r.PerSecond))
 		}
 	case *codec.KeyHolds, *codec.KeyStartRow, *codec.LeaseKeys:
 		d.orderKeys(l, &t, rec)
@@ -479,4 +477,11 @@ func (d *describer) others(l *Line, rec codec.StateRecord) {
 		}
 	}
 	l.Detail = t.text()
+}
+
+func keyLimitText(n uint32) string {
+	if n == math.MaxUint32 {
+		return "any number"
+	}
+	return strconv.Itoa(int(n))
 }

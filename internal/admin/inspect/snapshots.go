@@ -50,6 +50,7 @@ func newRows() map[codec.RowKind]row {
 		codec.RowKeyStart:        new(codec.KeyStartRow),
 		codec.RowKeyHolds:        new(codec.KeyHolds),
 		codec.RowKeyLimit:        new(codec.KeyLimit),
+		codec.RowKeyRate:         new(codec.KeyRate),
 		codec.RowShare:           new(codec.Assign),
 		codec.RowMember:          new(codec.MemberRow),
 		codec.RowMessage:         new(codec.MessageRow),

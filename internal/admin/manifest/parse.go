@@ -191,19 +191,28 @@ func (p *parser) readGroup(n node) group {
 	for _, x := range groupRules() {
 		known[x.Flag] = p.scalar(func(text string) error { return p.setGroupRule(&g.rules, x, text) })
 	}
-	var per time.Duration // of a rate such as 100/m
-	known["max-rate"] = p.scalar(func(text string) (err error) {
-		if text, per, err = timetext.Rate(text); err != nil {
-			return err
+	periods := map[*protocol.Rule]time.Duration{} // of rates such as 100/m
+	for _, x := range groupRules() {
+		if x.Period() == nil {
+			continue
 		}
-		return p.setGroupRule(&g.rules, groupRuleNamed("max-rate"), text)
-	})
+		known[x.Flag] = p.scalar(func(text string) (err error) {
+			if text, periods[x], err = timetext.Rate(text); err != nil {
+				return err
+			}
+			return p.setGroupRule(&g.rules, x, text)
+		})
+	}
 	p.readKeys(n, known)
-	if ms := int64(g.rules.RatePerMs); per != 0 && ms != 0 && ms != per.Milliseconds() {
-		p.add(n.Line, "group %s: max-rate and rate-per name different periods", g.name)
-	} else if per != 0 {
-		if err := p.setGroupRule(&g.rules, groupRuleNamed("rate-per"), per.String()); err != nil {
-			p.add(n.Line, "group %s: the period of max-rate is invalid: %s", g.name, reason(err))
+	for _, x := range groupRules() {
+		per := periods[x]
+		if per == 0 {
+			continue
+		}
+		if ms := x.Period().Get(&g.rules); ms != 0 && ms != uint64(per.Milliseconds()) {
+			p.add(n.Line, "group %s: %s and %s name different periods", g.name, x.Flag, x.Period().Flag)
+		} else if err := p.setGroupRule(&g.rules, x.Period(), per.String()); err != nil {
+			p.add(n.Line, "group %s: the period of %s is invalid: %s", g.name, x.Flag, reason(err))
 		}
 	}
 	for _, preset := range []*protocol.Profile{heartbeats, profile} {

@@ -273,6 +273,8 @@ func (p *planner) planGroup(ctx context.Context, g group) error {
 	}
 	if err := want.Validate(); err != nil {
 		p.add(g.line, "group %s: %s", g.name, reason(err))
+	} else if err := want.CheckPeriods(); err != nil && (have.CheckPeriods() == nil || g.rules.RatePerMs != 0) {
+		p.add(g.line, "group %s: %s", g.name, reason(err))
 	}
 	p.addChange(c, groupFields(have), groupFields(want))
 	topics := slices.Clone(bound)

@@ -78,7 +78,11 @@ func groupField(x *protocol.Rule) field {
 	if x.Named {
 		byDefault = x.Unlimited
 	}
-	return newField(x.Flag, x.Name, x.Meaning, x.Text(byDefault), x.Unit, x.Words)
+	f := newField(x.Flag, x.Name, x.Meaning, x.Text(byDefault), x.Unit, x.Words)
+	if x.Period() != nil {
+		f.Hint += "; 20/m also sets that period"
+	}
+	return f
 }
 
 // settableRules returns the rules that a new group can be given.
@@ -211,14 +215,42 @@ func readRule(x *protocol.Rule, q url.Values, rules *protocol.GroupRules) error 
 		x.Set(rules, x.Unlimited)
 		return nil
 	}
+	if period := x.Period(); period != nil && strings.ContainsAny(text, "/ ") {
+		return readRate(x, period, text, q, rules)
+	}
+	if text == "" { // a rate may have set this period
+		return nil
+	}
 	value, err := groupField(x).read(q)
 	if err != nil {
 		return err
 	}
 	// The broker would silently replace 0 with the default.
-	if !x.Set(rules, value) || value == 0 && text != "" && x.Default != 0 {
+	if !x.Set(rules, value) || value == 0 && x.Default != 0 {
 		return badRequest{fmt.Errorf("%s cannot be %s", x.Name, text)}
 	}
+	return nil
+}
+
+// readRate reads a rate that names its period, such as 20/m.
+func readRate(rate, period *protocol.Rule, text string, q url.Values, rules *protocol.GroupRules) error {
+	count, per, err := timetext.Rate(text)
+	if err != nil {
+		return badRequest{fmt.Errorf("%s: %w", rate.Name, err)}
+	}
+	starts, err := strconv.ParseUint(count, 10, 31)
+	if err != nil || starts == 0 || per == 0 {
+		return badRequest{fmt.Errorf("%s must be a whole number or a rate such as 20/m, not %q", rate.Name, text)}
+	}
+	perMs := uint64(per.Milliseconds())
+	if perMs > period.Most {
+		return badRequest{fmt.Errorf("the period of %s can be at most %s", rate.Name, period.Text(period.Most))}
+	}
+	if other, err := groupField(period).read(q); err == nil && other != 0 && other != perMs {
+		return badRequest{fmt.Errorf("%q and %q name different periods", rate.Name, period.Name)}
+	}
+	rate.Set(rules, starts)
+	period.Set(rules, perMs)
 	return nil
 }
 

@@ -31,6 +31,10 @@ func TestRefusedFormsChangeNothing(t *testing.T) {
 		{"create-group", "name=g&max-failures=0", http.StatusBadRequest, "max failures cannot be 0"},
 		{"create-group", "name=g&max-failures=300", http.StatusBadRequest, "max failures cannot be 300"},
 		{"create-group", "name=g&invisible=-5s", http.StatusBadRequest, "must be a duration"},
+		{"create-group", "name=g&max-key-rate=2&rate-per=1m", http.StatusBadRequest, "as 2/m"},
+		{"create-group", "name=g&max-key-rate=2/2h", http.StatusBadRequest, "at most 1h"},
+		{"create-group", "name=g&max-key-rate=0/m", http.StatusBadRequest, "such as 20/m"},
+		{"create-group", "name=g&max-key-rate=2/m&key-rate-per=10s", http.StatusBadRequest, "different periods"},
 		{"send", "topic=missing", http.StatusNotFound, "missing"},
 		{"send", "topic=payments&priority=high", http.StatusBadRequest, "priorities"},
 		{"send", "topic=payments&delay=soon", http.StatusBadRequest, "must be a duration"},
@@ -56,6 +60,18 @@ func TestRefusedFormsChangeNothing(t *testing.T) {
 	}
 	if was, is := counts(before), counts(w.Engine.Stats()); was != is {
 		t.Errorf("%s became %s", was, is)
+	}
+}
+
+func TestARateInTheFormSetsItsPeriod(t *testing.T) {
+	w := startWork(t)
+	w.Act("create-group", url.Values{"name": {"g"}, "max-key-rate": {"20/m"}, "max-rate": {"900/h"}}, http.StatusOK, new(any))
+	g, err := w.Client.ShowGroup(t.Context(), "g")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if r := g.Rules; r.MaxKeyRate != 20 || r.KeyRatePerMs != 60_000 || r.MaxRate != 900 || r.RatePerMs != 3_600_000 {
+		t.Errorf("the group has the rules %+v", r)
 	}
 }
 

@@ -17,6 +17,7 @@ DURATIONS = frozenset(
         "heartbeat",
         "hold",
         "invisible",
+        "key-rate-per",
         "max-invisible",
         "max-total",
         "move-within",

@@ -122,12 +122,12 @@ func (b *testBroker) run(c *command) {
 	case "rules":
 		b.setRules(lease.KeyRules{
 			Ordered: c.flag("ordered"), HoldDead: c.flag("hold-dead"), Fair: c.flag("fair"),
-			KeyLimit: lease.KeyLimit{Running: c.limit("max-per-key"), PerSecond: c.limit("max-key-rate")},
+			KeyLimit: lease.KeyLimit{Running: c.limit("max-per-key"), Starts: c.limit("max-key-rate")},
 		}, c.number("max-in-flight", plenty))
 	case "key":
 		b.table.ApplyKeyLimit(&codec.KeyLimit{
 			Op: codec.OpUpdate, Group: groupID, Key: []byte(c.rest()[0]), Running: c.limit("running"), PerSecond: c.limit("rate"),
-		})
+		}, 0, 0)
 	case "limits":
 		b.limits = testLimits{
 			unsettled: c.number("unsettled", plenty), blocked: c.number("blocked", plenty), sortable: c.number("sortable", plenty),

@@ -134,7 +134,7 @@ func (p *Picker) bestCandidate() (best int) {
 // rivalsOf appends to list the key queues of j's key, unless the topic has no priorities or the key has no limit. It also
 // returns the rank of the highest level below that of j in which the key has jobs.
 func (p *Picker) rivalsOf(list []lease.OpenKey, j *job) (_ []lease.OpenKey, lower int) {
-	if p.LevelQueues == 0 || p.table.LimitOf(p.Group, j.key) == (lease.KeyLimit{Running: lease.NoLimit, PerSecond: lease.NoLimit}) {
+	if p.LevelQueues == 0 || p.table.LimitOf(p.Group, j.key) == lease.Unlimited {
 		return nil, 0
 	}
 	list, lower = p.table.AppendQueuesOfKey(list, p.Sub, j.key, p.NowMs), protocol.PriorityLevels

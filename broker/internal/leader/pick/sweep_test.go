@@ -123,7 +123,7 @@ func TestSweepsDeliverEachJobAndKeepTheOrderOfKeys(t *testing.T) {
 	for _, ordered := range []bool{false, true} {
 		const jobs = 7 * 2 * minBacklogJobs
 		b := newTestBroker(t, t.Name(), &command{numbers: map[string]int{"queues": 3}})
-		b.setRules(lease.KeyRules{Ordered: ordered, KeyLimit: lease.KeyLimit{Running: lease.NoLimit, PerSecond: lease.NoLimit}}, 150)
+		b.setRules(lease.KeyRules{Ordered: ordered, KeyLimit: lease.Unlimited}, 150)
 		b.limits.record.Skipped = 64
 		b.sendBacklog(jobs, 60, 0, 0, 0, 0, 1, 1, 2)
 		b.age()

@@ -98,7 +98,7 @@ func (b *testBroker) job(name string) *testJob {
 }
 
 func (b *testBroker) setRules(rules lease.KeyRules, maxInFlight int) {
-	b.table.SetKeyRules(groupID, rules)
+	b.table.SetKeyRules(groupID, rules, 0)
 	b.terms.Ordered, b.terms.Fair, b.terms.MaxInFlight = rules.Ordered, rules.Fair, maxInFlight
 	b.markAllActive()
 }
