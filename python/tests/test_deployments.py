@@ -128,11 +128,6 @@ def test_unique_until_lets_a_done_job_free_its_key(project, sender):
         leasemq.App().configure_tasks(unique_until="done")
 
 
-def test_strict_unique_is_refused():
-    with pytest.raises(TypeError, match="remove strict_unique"):
-        leasemq.App().configure_tasks(unique_for="1d", strict_unique=True)
-
-
 def test_a_task_can_have_an_interval(project, broker):
     project.write("app.task(name='poll', every='365d', skip_if_open=True)(lambda: None)")
     project.drain()

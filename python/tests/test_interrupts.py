@@ -88,7 +88,7 @@ def test_a_finalizer_can_use_the_sender_on_a_thread_that_is_still_starting(broke
 @pytest.mark.parametrize(("owner", "method"), [(SendQueue, "_submit"), (RequestQueue, "_submit"), (SendQueue, "close")])
 @both_forms
 def test_an_interrupt_does_not_leave_the_lock_of_a_sender_held(sender, monkeypatch, owner, method, use):
-    def leak(self, *_, **__):  # as a with statement of Python 3.14 can
+    def leak(self, *_, **__):  # as a with statement can under a profiler
         locks.append(self._lock)
         self._lock.acquire()
         raise TimeoutError("alarm")

@@ -316,8 +316,6 @@ class App(Sender, _TaskDecorators):
         """
         check_name("topic", topic)
         check_count("concurrency", concurrency)
-        if "strict_unique" in rules:
-            raise TypeError("remove strict_unique: each task now gets the rule for unique keys that it declares")
         settings = TaskSettings(int(concurrency), _rules.encode(rules), UniqueRule.parse(unique_for, unique_until))
         self._registry.configure_tasks(topic, settings)
 

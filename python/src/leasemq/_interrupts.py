@@ -55,7 +55,7 @@ def _holds_up_start() -> bool:
 def release_leaked(lock: threading.RLock) -> None:
     """Releases a lock that this thread should not hold.
 
-    In Python 3.14, a with statement keeps its lock if a signal handler raises just as the lock has been acquired.
+    Under a profiler, a with statement keeps its lock if a signal handler raises just as the lock has been acquired.
     """
     while _is_held(lock):
         lock.release()

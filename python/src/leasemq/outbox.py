@@ -192,7 +192,7 @@ def _decode(text: str, token: str) -> Message:
     for name, value in fields.pop("properties_base64", {}).items():
         fields.setdefault("properties", {})[_from_base64(name)] = _from_base64(value)
     if "deliver_at" in fields:
-        fields["delay"] = datetime.fromisoformat(fields.pop("deliver_at").replace("Z", "+00:00"))
+        fields["delay"] = datetime.fromisoformat(fields.pop("deliver_at"))
     if fields.get("priority") == "normal":  # a new topic gets priorities only if the property states one
         fields.setdefault("properties", {})["leasemq-priority"] = "normal"
     body = fields.pop("body", None)

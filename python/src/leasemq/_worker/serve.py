@@ -243,10 +243,4 @@ class _Worker:
 
 
 def _unique_fields(rules: dict[str, UniqueRule]) -> dict[str, object]:
-    """A binary of 0.10 ignores unique_rules, and gives the whole topic the other two fields."""
-    by_strength = ["", "started", "ended", "window"]
-    return {
-        "unique_rules": {name: {"unique_for_ms": r.for_ms, "unique_until": r.until} for name, r in rules.items()},
-        "unique_for_ms": max((r.for_ms for r in rules.values()), default=0),
-        "unique_until": max((r.until for r in rules.values()), key=by_strength.index, default=""),
-    }
+    return {"unique_rules": {name: {"unique_for_ms": r.for_ms, "unique_until": r.until} for name, r in rules.items()}}
