@@ -136,7 +136,7 @@ def reader(tmp_path):
 
 def test_the_tutorial(reader):
     """Uses this environment instead of the page's first block, which takes longer than all other steps."""
-    requirements = "".join((ROOT / f"python/requirements-{name}.txt").read_text() for name in ("dev", "test"))
+    requirements = (ROOT / "python/requirements-dev.txt").read_text()
     installed = re.search(r"pip install '\./python\[tasks\]' (.*)", code_blocks(PAGE, "sh")[0])[1].split()
     assert set(installed) <= set(re.findall(r"(?m)^([\w-]+)==", requirements))
     programs = os.pathsep.join(str(Path(program).parent) for program in (sys.executable, find_binary()))
