@@ -226,7 +226,7 @@ func (d *Delivery) noLongerHeld() {
 // before. A call can therefore wait for the broker, for at most a second. If the user lacks the right to look at the
 // group, only LimitRetries counts. The same holds in RunAssigned.
 //
-// While only steps with their own retries are running, IsLastAttempt reports whether this is their last try. If their
+// While the functions of steps are running, IsLastAttempt reports whether this is their last try. If their
 // limits differ, the highest counts.
 func (d *Delivery) IsLastAttempt() bool {
 	if retries, ok := d.stepRetries(); ok {
@@ -243,7 +243,12 @@ func (d *Delivery) isShuttingDown() bool { return d.run != nil && d.run.shutting
 
 // reachesGroupLimit reports whether a failure of this attempt reaches the group's limit on failures.
 func (d *Delivery) reachesGroupLimit() bool {
-	var limit int
+	limit := d.groupLimit()
+	return limit > 0 && d.failures()+1 >= limit
+}
+
+// groupLimit returns the group's limit on failures, or 0 if there is none or it is unknown.
+func (d *Delivery) groupLimit() (limit int) {
 	switch {
 	case d.offline != nil:
 		limit = d.offline.maxFailures
@@ -253,7 +258,7 @@ func (d *Delivery) reachesGroupLimit() bool {
 	default:
 		limit = d.session.maxFailures(time.Second)
 	}
-	return limit > 0 && d.failures()+1 >= limit
+	return limit
 }
 
 // failureLimit caches the group's limit on failures, which the broker does not send with sessions or leases.

@@ -108,6 +108,15 @@ func (d deliveryInternals) IsLastAttemptWith(retries int) bool {
 	return d.Owner.isLastAttemptWith(retries)
 }
 
+// RetryLimit returns the limit of LimitRetries, or else that of the group.
+func (d deliveryInternals) RetryLimit() (retries int, isLimited bool) {
+	failures := int(d.Owner.maxFailures.Load())
+	if failures == 0 {
+		failures = d.Owner.groupLimit()
+	}
+	return failures - 1, failures > 0
+}
+
 // IsShuttingDown reports whether the Consumer that runs the handler has begun its graceful shutdown. It is always false in
 // RunAssigned.
 func (d deliveryInternals) IsShuttingDown() bool { return d.Owner.isShuttingDown() }

@@ -64,7 +64,7 @@ func Call[A, R any](ctx context.Context, name string, t *task.Task[A, R], args A
 	return results[""], err
 }
 
-// ChildKey is the type of the keys of Gather.
+// ChildKey is the type of the keys of Gather and Parallel.
 type ChildKey interface {
 	~string | ~int | ~int8 | ~int16 | ~int32 | ~int64 | ~uint | ~uint8 | ~uint16 | ~uint32 | ~uint64
 }
@@ -184,7 +184,7 @@ func resultOf[R any](child *client.Step) (result R, err error) {
 		err = task.ErrNoResult
 	default:
 		if err = taskjson.CheckReadable[R](child.Value); err == nil {
-			err = taskjson.DecodeSaved(child.Value, &result)
+			err = taskjson.DecodeValue(child.Value, &result)
 		}
 	}
 	return result, err

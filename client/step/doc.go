@@ -13,8 +13,9 @@
 //		return step.Call(ctx, "charge", Charge, ChargeArgs{Hold: hold.ID})
 //	}
 //
-// A task needs the option task.WithSteps, and a plain handler needs [Handler]. Outside a job, [Run], [Do] and [Try] call
-// their function, and the other steps return an error. The package tasktest runs steps without a broker.
+// A task needs the option task.WithSteps, and a plain handler needs [Handler]. Outside a job, [Run], [Do], [Try] and [Parallel]
+// call their functions once, and the other steps return an error.
+// The package tasktest runs steps without a broker.
 //
 // # Suspension
 //
@@ -22,8 +23,6 @@
 // The function later starts again from its first line, and each step that is saved under its name returns its value at once.
 //
 //   - Return the errors of steps that you do not expect. Compensate only after a [*FailedError], never after any error.
-//     Use [Try] or task.StepRetries for a function whose failure the job handles. The failure of a plain [Run] is final
-//     as soon as another step follows it.
 //   - Code outside steps runs again at every resumption and retry, including deferred calls. Put effects, clocks, random
 //     numbers and reads of changing data into steps.
 //   - The function of a step can run twice, because a worker can die before the save. Give providers [Key].
@@ -32,22 +31,25 @@
 //     and changed arguments are ignored.
 //   - Every resumption reads all saved values, so save references to large ones.
 //
-// # Goroutines
+// # Failures
 //
-// Steps that run functions or await children may be concurrent. When one suspends the job, all goroutines pause at their
-// next step, so they must not depend on each other. Only Gather and All guarantee that children run in parallel. An attempt
-// that does not succeed waits for its running functions. Unless the job is suspended, that wait ends after the group's
-// --stalled-after without progress.
+// Every step has its own tries. While some are left, the error of its function ends the attempt, and the job's code cannot
+// react to it. The last failure, or a client.ErrReject, becomes a [*FailedError], which is the same in every replay.
 //
-// Let all goroutines end, and then compensate: give them the job's own context, and wait for them with an errgroup.Group.
-// docs/reference/step-branches.md has an example, and describes what happens if a failure cancels goroutines, as with
-// errgroup.WithContext.
+// # Branches
+//
+// [Parallel] runs branches at the same time, and lets all of them end before the job compensates.
+//
+// The job's own goroutines may call steps too. When one suspends the job or retries a step, all pause at their next step, so
+// they must not depend on each other. A pause and a FailedError wait for the running functions. Wait for all goroutines
+// before you compensate, and do not cancel them, as errgroup.WithContext does. docs/reference/step-branches.md has the rules.
 //
 // # Mistakes
 //
 // These mistakes reject the job, because a retry would repeat them: a name that is used twice, a step within the function
-// of another, a sleep or a wait for a signal that overlaps another waiting step, and a value that exceeds 256 KiB or does
-// not survive its encoding. So does exceeding 10,000 steps, 10,000 awaited children or 64 MiB of values.
+// of another, a sleep or a wait for a signal that overlaps another waiting step, a new step after the job's code has
+// cancelled a running one, and a value that exceeds 256 KiB or does not survive its encoding. So does exceeding
+// 10,000 steps, 10,000 awaited children or 64 MiB of values.
 //
 // A suspension or a mistake decides the outcome of the attempt even if the function or middleware drops the error, and all
 // later steps return it without running. If a saved value no longer fits its type, the job is postponed for another

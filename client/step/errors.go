@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"syscall"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/work/attempt"
@@ -19,7 +18,7 @@ var (
 )
 
 // FailedError says that the last try of a function or children of a step have failed, that the step's time-out has passed,
-// or that its signal has the wrong type.
+// or that its signal has the wrong type. Parallel returns one for all branches that have failed.
 //
 // A job that returns the error, or wraps it with %w, is dead without a retry. "leasemq dlq retry" of that job then repeats
 // the step: it tries the function again, retries the dead children, or restarts the time-out. A job that instead begins
@@ -31,9 +30,12 @@ type FailedError struct {
 	Children []FailedChild // in the order of their keys, or in All as they were given
 	// Reason is the first 1,024 bytes of the error of the step's function, and ErrorType the name of its type, as %T prints it.
 	Reason, ErrorType string
+	// Branches has the errors of the failed branches of Parallel by their keys, with integers in decimal. The other fields
+	// then describe the failure of the branch with the lowest key.
+	Branches map[string]error
 
-	badSignal  error
-	replayedIn *attempt.Attempt // only for a plain step, whose first attempt has got the function's own error
+	badSignal error
+	branches  []branchError // in the order of their keys
 }
 
 func failedRun(name string, e *attempt.RunError) *FailedError {
@@ -51,6 +53,11 @@ type FailedChild struct {
 
 // Error names the step and one failed child.
 func (e *FailedError) Error() string {
+	if len(e.branches) == 1 {
+		return e.branches[0].Error()
+	} else if len(e.branches) > 1 {
+		return fmt.Sprintf("%d branches have failed: %v", len(e.branches), e.branches[0])
+	}
 	var text strings.Builder
 	switch fmt.Fprintf(&text, "step %q ", e.Step); {
 	case e.badSignal != nil:
@@ -79,33 +86,14 @@ func (e *FailedError) Error() string {
 	return text.String()
 }
 
-// Is lets a replay of Run take the same branch as the attempt that got the function's own error. It reports whether the
-// text of target is one of the parts of Reason, which colons and line breaks separate.
-func (e *FailedError) Is(target error) bool {
-	if e.replayedIn == nil || target == nil || target == ErrSuspended || target == client.ErrDuplicate {
-		return false
-	}
-	parts := func(text string) string { return ": " + strings.ReplaceAll(text, "\n", ": ") + ": " }
-	has := func(err error) bool { return strings.Contains(parts(e.Reason), parts(err.Error())) }
-	return has(target) || slices.ContainsFunc(fileErrors, func(errno syscall.Errno) bool { return errno.Is(target) && has(errno) })
-}
-
-// As reports false, because a replay of Run lacks the type of the function's own error. If the job therefore takes another path
-// than before, it is dead.
-func (e *FailedError) As(any) bool {
-	if e.replayedIn != nil {
-		e.replayedIn.NoteInspection(e.Step)
-	}
-	return false
-}
-
-// fileErrors match the errors of io/fs, whose texts differ from theirs.
-var fileErrors = []syscall.Errno{syscall.ENOENT, syscall.EEXIST, syscall.ENOTEMPTY, syscall.EACCES, syscall.EPERM}
-
-// Unwrap returns a client.ErrReject, and ErrTimeout after a time-out.
+// Unwrap returns a client.ErrReject, ErrTimeout after a time-out, and the errors of the failed branches.
 func (e *FailedError) Unwrap() []error {
+	errs := []error{client.ErrReject(e.Error())}
 	if e.TimedOut {
-		return []error{client.ErrReject(e.Error()), ErrTimeout}
+		errs = append(errs, ErrTimeout)
 	}
-	return []error{client.ErrReject(e.Error())}
+	for _, branch := range e.branches {
+		errs = append(errs, branch.err)
+	}
+	return errs
 }

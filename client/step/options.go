@@ -13,6 +13,7 @@ type settings struct {
 	timeout  time.Duration
 	retries  *int
 	keepOpen bool
+	isTry    bool
 	send     []task.SendOption
 }
 

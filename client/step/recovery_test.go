@@ -53,23 +53,12 @@ func (w *world) retry(job *task.Job[string]) {
 }
 
 var recoveries = map[string]func(*world){
-	"steps after a failure give the job no new retries": func(w *world) {
-		w.wantDead(w.startTask(func(ctx context.Context) (string, error) {
-			if _, err := step.Run(ctx, "charge", w.failing("charge", 3)); err != nil {
-				w.run(ctx, fmt.Sprint("log ", task.Delivery(ctx).Attempt))
-				return "", fmt.Errorf("checkout: %v", err)
-			}
-			return "shipped", nil
-		}, task.WithSteps(), task.Retries(2)), `"charge" failed and "log 1", "log 2" followed: resume the job with dlq retry --from-step`)
-	},
-	"a step after an ignored failure keeps its retries": func(w *world) {
+	"a step after a handled failure has all its retries": func(w *world) {
 		w.wantResult(w.start(func(ctx context.Context) (string, error) {
-			if _, err := step.Run(ctx, "optional", w.failing("optional", 9)); w.count("attempt") == 1 {
-				return "", err
-			}
-			w.run(ctx, "fallback")
+			step.Run(ctx, "optional", w.failing("optional", 9))
 			return step.Run(ctx, "ship", w.failing("ship", 1))
 		}), "ship")
+		w.wantCount("optional", 2)
 	},
 	"a failing step does not repeat its sibling": func(w *world) {
 		w.wantResult(w.start(func(ctx context.Context) (string, error) {

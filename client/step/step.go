@@ -61,24 +61,30 @@ func begin(ctx context.Context, name string) (*attempt.Call, error) {
 			clienthook.Of(d).ForceOutcome(err)
 		}
 		return nil, err
+	case a.Panicked() != nil: // a deferred call still has the function that has panicked on its stack
+		return nil, a.Panicked()
 	case ctx.Value(runningKey{}) != nil || caller == callFunctionName:
 		return nil, a.Reject("step %q is inside the function of another step: call it before or after that step", name)
+	case caller == callBranchName && a == a.Root:
+		return nil, a.Reject("step %q is in a branch of step.Parallel, but does not use the context that the branch has received", name)
 	default:
 		return a.BeginCall(ctx, name, caller != handleName)
 	}
 }
 
-// callFunction marks the stack for markedCaller.
+// callFunction and callBranch mark the stack for markedCaller.
 func callFunction(f func()) { f() }
+func callBranch(f func())   { f() }
 
 var (
 	callFunctionName = runtime.FuncForPC(reflect.ValueOf(callFunction).Pointer()).Name()
+	callBranchName   = runtime.FuncForPC(reflect.ValueOf(callBranch).Pointer()).Name()
 	handleName       = runtime.FuncForPC(reflect.ValueOf(attempt.Handle).Pointer()).Name()
 )
 
 // markedCaller returns callFunctionName if this goroutine is running the function of a step. The context does not show
 // that if the function uses the job's context instead of its own. Otherwise it returns handleName in the handler's
-// goroutine, and any other name in a branch.
+// goroutine, callBranchName in a branch of Parallel, and any other name in a goroutine that the job's code has started.
 func markedCaller() string {
 	callers := make([]uintptr, 64)
 	n := runtime.Callers(0, callers)
@@ -87,7 +93,7 @@ func markedCaller() string {
 		n = runtime.Callers(0, callers)
 	}
 	for frames := runtime.CallersFrames(callers[:n]); ; {
-		if f, more := frames.Next(); f.Function == callFunctionName || f.Function == handleName || !more {
+		if f, more := frames.Next(); f.Function == callFunctionName || f.Function == callBranchName || f.Function == handleName || !more {
 			return f.Function
 		}
 	}
@@ -96,67 +102,59 @@ func markedCaller() string {
 // Run returns the value that is saved under name. If there is none, it calls f and saves its value, as durably as an ack.
 // Run always returns the value as it is decoded from JSON, also the first time. It never suspends the job.
 //
-// If f fails, Run returns its error, and a retry of the job calls f again. If the job instead goes on to another step, the
-// failure is saved: f never runs again, and a replay returns a *FailedError. errors.Is matches that error with the original
-// one by its text, but errors.As cannot. A further Run with the same name is a step of its own, with the same Key.
+// While the step has retries left, an error of f ends the attempt as a suspension does, and the job starts again after its
+// back-off or client.RetryAfter. The step has task.StepRetries, or else the retries of its job, or else 25 tries. To react to
+// a particular error, inspect it inside f, and return a value or a client.ErrReject.
 //
-// Use Try to give f retries before the job handles its error. In a task with task.StepRetries, Run is Try.
+// The deadline of ctx counts as a time-out of the try. A panic fails the job's attempt as usual. If the job's own code cancels
+// ctx while f runs, Run returns what f returns, and any further new step rejects the job.
+//
+// Errors: a *FailedError after the last try or a client.ErrReject, which is the same in every replay. It does not wrap the
+// error of f.
 func Run[T any](ctx context.Context, name string, f func(context.Context) (T, error)) (T, error) {
-	return run(ctx, name, f, nil)
+	return run(ctx, name, f, settings{})
 }
 
-// Try is like Run, but also saves the last failure of f, so that the job can safely compensate for it. It takes the options
-// Retries and Timeout. Without Retries, the limit is task.StepRetries, or else that of the job.
-//
-// While f has retries left, its error ends the attempt as a suspension does, and the job starts again after its back-off or
-// client.RetryAfter. A panic fails the job's attempt as usual. A value that f returns after its time-out is still saved.
-// The deadline of ctx counts as a time-out. If the job's own code cancels ctx, the error of f is not saved, as in Run.
-//
-// Errors: a *FailedError after the last try or a client.ErrReject, which is the same in every replay.
+// Try is Run with the options Retries and Timeout. A value that f returns after its time-out is still saved.
 func Try[T any](ctx context.Context, name string, f func(context.Context) (T, error), options ...Option) (T, error) {
-	return run(ctx, name, f, new(settingsOf(options)))
+	s := settingsOf(options)
+	s.isTry = true
+	return run(ctx, name, f, s)
 }
 
-// run is Run if tries is nil, and otherwise Try.
-func run[T any](ctx context.Context, name string, f func(context.Context) (T, error), tries *settings) (T, error) {
+func run[T any](ctx context.Context, name string, f func(context.Context) (T, error), s settings) (T, error) {
 	var value, zero T
 	if len(deliveries(ctx)) == 0 {
 		value, err := f(ctx)
-		if tries != nil && attempt.IsFailure(err) {
+		if attempt.IsFailure(err) {
 			return zero, failedRun(name, new(describe(err)))
 		}
 		return value, err
-	}
-	keyName := name
-	if a := attempt.FromContext(ctx); a != nil {
-		name = a.NameOfCall(name)
 	}
 	a, err := begin(ctx, name)
 	if err != nil {
 		return zero, err
 	}
 	defer a.End()
-	if tries != nil || a.StepRetries != nil {
-		tries = cmp.Or(tries, new(settings))
-		tries.retries = cmp.Or(tries.retries, a.StepRetries)
-		if err := checkTries(a, name, tries); err != nil {
-			return zero, err
-		}
-	}
-	if t := reflect.TypeFor[T](); taskjson.IsOpaque(t) {
+	s.retries = cmp.Or(s.retries, a.StepRetries)
+	switch n, t := s.retries, reflect.TypeFor[T](); {
+	case s.keepOpen:
+		return zero, a.Reject("step %q cannot have KeepOpen, which is an option of Receive", name)
+	case n != nil && (*n < 0 || *n > declare.MaxRetries):
+		return zero, a.Reject("step %q has %d retries, but must have 0 to %d", name, *n, declare.MaxRetries)
+	case taskjson.IsOpaque(t):
 		return zero, a.Reject("step %q: %v has no exported fields, so its value would not be saved", name, t)
 	}
 	text, saved, err := a.BeginRun(name)
 	if err == nil && !saved {
-		text, err = runAndSave(context.WithValue(ctx, runningKey{}, keyName), a, name, f, tries)
+		text, err = runAndSave(ctx, a, name, f, s)
 	}
 	if failed, ok := err.(*attempt.RunError); ok {
-		e := failedRun(name, failed)
-		if tries == nil {
-			e.replayedIn = a.Attempt
-			a.NotePlainReplay(name)
+		if failed.MayBePlain && !s.isTry && s.retries == nil { // the code could take another path than it did then
+			return zero, a.Reject("step %.60q failed under 0.11, where the job got the function's own error: test for a step.FailedError, "+
+				"call the step with step.Try, and resume the job with dlq retry", name)
 		}
-		return zero, a.Raise(e)
+		return zero, a.Raise(failedRun(name, failed))
 	}
 	if err != nil {
 		return zero, err
@@ -167,57 +165,45 @@ func run[T any](ctx context.Context, name string, f func(context.Context) (T, er
 	return value, nil
 }
 
-func checkTries(a *attempt.Call, name string, tries *settings) error {
-	switch n := tries.retries; {
-	case tries.keepOpen:
-		return a.Reject("step %q cannot have KeepOpen, which is an option of Receive", name)
-	case n != nil && (*n < 0 || *n > declare.MaxRetries):
-		return a.Reject("step %q has %d retries, but must have 0 to %d", name, *n, declare.MaxRetries)
-	}
-	return nil
-}
-
-func runAndSave[T any](ctx context.Context, a *attempt.Call, name string, f func(context.Context) (T, error), tries *settings) (text []byte, err error) {
+func runAndSave[T any](ctx context.Context, a *attempt.Call, name string, f func(context.Context) (T, error), s settings) ([]byte, error) {
 	defer a.AbandonRun(name) // also after a panic; it has no effect after Save or Fail
-	ctx, release := a.RunContext(ctx)
-	defer release()
-	if tries != nil && tries.retries != nil {
-		a.SetRetries(name, *tries.retries)
-	}
 	var value T
-	limited := ctx
-	call := func() { callFunction(func() { value, err = f(limited) }) }
-	began, hadNoTime := time.Now(), ctx.Err() != nil
-	if tries != nil && tries.timeout > 0 {
-		limited, release = context.WithDeadline(ctx, began.Add(tries.timeout))
-		defer release()
-		overrun.Watch(tries.timeout, call, func(attrs ...any) {
-			a.Warn("a step is still running after its timeout", append([]any{"step", name}, attrs...)...)
-		})
-	} else {
-		call()
-	}
-	ran := time.Since(began)
-	if tries != nil && ctx.Err() == context.Canceled && !a.IsInterrupted() {
-		tries = nil // the job's own code has cancelled the step, as an errgroup does
-	}
-	if attempt.IsFailure(err) || tries != nil && errors.As(err, new(client.ErrPostpone)) {
-		try := attempt.FailedTry{RunError: describe(err), Err: err, Ran: ran, HadNoTime: hadNoTime}
-		if tries != nil {
-			try.SavesFailure, try.Retries = true, tries.retries
-			if deadline, _ := limited.Deadline(); limited.Err() == context.DeadlineExceeded && !errors.As(err, new(client.ErrReject)) {
-				try.RunError = attempt.TimeoutError(deadline.Sub(began).Round(time.Millisecond))
-			}
+	try := attempt.FailedTry{SavesFailure: true, Retries: s.retries, HadNoTime: ctx.Err() == context.DeadlineExceeded}
+	wasCancelled := a.RunFunction(s.retries, func(ctx context.Context) {
+		ctx, began := context.WithValue(ctx, runningKey{}, name), time.Now()
+		call := func() { callFunction(func() { value, try.Err = f(ctx) }) }
+		if s.timeout > 0 {
+			var release context.CancelFunc
+			ctx, release = context.WithDeadline(ctx, began.Add(s.timeout))
+			defer release()
+			overrun.Watch(s.timeout, call, func(attrs ...any) {
+				a.Warn("a step is still running after its timeout", append([]any{"step", name}, attrs...)...)
+			})
+		} else {
+			call()
 		}
-		err = cmp.Or(a.Fail(name, try), err)
-	}
-	if err != nil {
+		if try.Ran = time.Since(began); try.Err == nil {
+			return
+		}
+		try.RunError = describe(try.Err)
+		if deadline, _ := ctx.Deadline(); ctx.Err() == context.DeadlineExceeded && !errors.As(try.Err, new(client.ErrReject)) {
+			try.RunError = attempt.TimeoutError(deadline.Sub(began).Round(time.Millisecond))
+		}
+	})
+	switch err := try.Err; {
+	case err != nil && wasCancelled:
+		a.NoteCancelledFailure()
+		return nil, err
+	case attempt.IsFailure(err), errors.As(err, new(client.ErrPostpone)):
+		return nil, a.Fail(name, try)
+	case err != nil:
 		return nil, err
 	}
-	if text, err = taskjson.EncodeStepValue(value); err != nil {
+	text, err := taskjson.EncodeStepValue(value)
+	if err != nil {
 		return nil, a.Reject("cannot save the value of step %q: %v", name, err)
 	}
-	return a.Save(name, text, ran)
+	return a.Save(name, text, try.Ran)
 }
 
 func describe(err error) attempt.RunError {

@@ -64,7 +64,7 @@ var guarantees = map[string]func(*world){
 		w.wantCount("a", 2)
 		w.wantCount("c", 2)
 	},
-	"a function that panics frees its name and does not hold up a suspension": func(w *world) {
+	"a panic fails the attempt although the job recovers from it": func(w *world) {
 		w.wantResult(w.start(func(ctx context.Context) (string, error) {
 			if w.count("attempt") == 1 {
 				func() {
@@ -75,6 +75,7 @@ var guarantees = map[string]func(*world){
 			n, err := w.run(ctx, "a")
 			return fmt.Sprint(n), cmp.Or(err, step.Sleep(ctx, "nap", nap))
 		}), "1")
+		w.wantCount("attempt", 3)
 	},
 	"a suspension holds although the function and middleware drop it": func(w *world) {
 		w.mux.Use(func(next client.Handler) client.Handler {
@@ -117,7 +118,7 @@ var guarantees = map[string]func(*world){
 			cancelled, cancel := context.WithCancel(outer)
 			time.AfterFunc(2*time.Second, cancel)
 			return fmt.Sprint(step.Do(timed, "a", block), ", ", step.Do(cancelled, "b", block)), nil
-		}), "context deadline exceeded, context canceled")
+		}), `step "a" has timed out: its function exceeded the timeout of 1s, context canceled`)
 	},
 	"a function that waits for a goroutine that sleeps does not hang": func(w *world) {
 		w.wantResult(w.start(func(outer context.Context) (string, error) {

@@ -101,3 +101,21 @@ func TestNullIsNoNumberInASignalOrAResult(t *testing.T) {
 		}
 	})
 }
+
+func TestAChildsResultIsReadAsWaitReadsIt(t *testing.T) {
+	type sent struct {
+		Cents    int    `json:"cents"`
+		Currency string `json:"currency"`
+	}
+	type read struct {
+		Cents   int    `json:"cents"`
+		Warning string `json:"warning,omitempty"`
+	}
+	inBothWorlds(t, func(w *world) {
+		task.HandleWithResult(w.mux, task.NewWithResult[args, sent]("price"), func(context.Context, args) (sent, error) { return sent{5, "EUR"}, nil })
+		w.wantResult(w.start(func(ctx context.Context) (string, error) {
+			price, err := step.Call(ctx, "price", task.NewWithResult[args, read]("price"), args{})
+			return fmt.Sprintf("%+v", price), err
+		}), "{Cents:5 Warning:}")
+	})
+}

@@ -95,8 +95,8 @@ func UniqueUntil(until client.UniqueUntil) Option {
 // because a worker without it postpones the jobs that have steps.
 func WithSteps() Option { return option(func(t *declaration) { t.hasSteps = true }) }
 
-// StepRetries makes every step.Run and step.Do of the task a step.Try with n retries, so their last failures are saved. It
-// implies WithSteps. Retries then limits only the failures outside the functions of steps, and panics.
+// StepRetries gives the function of each step n retries instead of the task's Retries. It implies WithSteps.
+// Retries then limits only the failures outside the functions of steps, and panics.
 func StepRetries(n int) Option {
 	return option(func(t *declaration) { t.hasSteps, t.stepRetries = true, &n })
 }

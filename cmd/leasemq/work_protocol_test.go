@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -157,6 +159,38 @@ func TestWorkReplaysTheStepsOfAShellScript(t *testing.T) {
 ,"saved":true,"data_base64":"/w=="}
 ,"next_is_new":true}
 `)
+}
+
+func TestWorkPausesOnlyTheBranchOfALineAndKeepsTheRulesOfPlainSteps(t *testing.T) {
+	t.Parallel()
+	w := newWorkTest(t, "--max-failures", "2")
+	sent := w.sendText("")
+	w.start(stepPrelude+`ready ',"steps":true,"step_recovery":true'
+		next
+		step fail ',"name":"plain","error":"no"'
+		step proceed ',"name":"last","failed":["plain"],"save":["plain"]'
+		step fail ',"name":"last","error":"no","saves_failure":true,"rejected":true'
+		step wait ',"name":"approved","in_branch":true'
+		step fail ',"name":"flaky","error":"no","saves_failure":true,"delay_ms":1,"in_branch":true'
+		step save ',"name":"other"'
+		say postpone; next
+		step begin ',"name":"plain"'
+		step begin ',"name":"last"'
+		say done ',"result":"ok"'; next`, "--persistent")
+	w.wantResult(sent, "ok", "")
+	replies, _ := os.ReadFile(filepath.Join(w.dir, "replies"))
+	lines := strings.Split(string(replies), "\n")
+	for i, want := range []string{
+		3: `"stopped":"suspended".*"only_branch":true`,
+		4: `"stopped":"retrying".*only the last try, as step.Failed.*"only_branch":true`,
+		5: `^}$`,
+		6: `"error":"no".*"failed":true.*"may_be_plain":true`,
+		7: `"error":"no".*"failed":true.*"last_try":true}$`,
+	} {
+		if len(lines) <= i || !regexp.MustCompile(want).MatchString(lines[i]) {
+			t.Errorf("reply %d does not match %s:\n%s", i, want, replies)
+		}
+	}
 }
 
 func TestWorkKeepsAJobWithStepsFromProcessesThatDeclareNone(t *testing.T) {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -26,14 +28,14 @@ type receipt struct {
 }
 
 var (
-	checkoutTask = task.NewWithResult[order, receipt]("shop.checkout", task.StepRetries(5))
+	checkoutTask = task.NewWithResult[order, receipt]("shop.checkout", task.WithSteps(), task.Retries(5))
 	chargeTask   = task.NewWithResult[order, receipt]("shop.charge", task.Retries(3))
 )
 
 const needsApprovalCents = 100_000
 
 type shop struct {
-	// provider calls the warehouse or the bank, which ignore a second request with the same key.
+	// provider calls the warehouse, the courier or the bank, which ignore a second request with the same key.
 	provider func(ctx context.Context, key, request string) error
 }
 
@@ -46,16 +48,23 @@ func (s shop) mux() *task.Mux {
 
 // checkout starts again from its first line after each wait, so all its effects are inside steps.
 func (s shop) checkout(ctx context.Context, o order) (receipt, error) {
-	warehouse := func(action string) error {
-		return step.Do(ctx, action, func(ctx context.Context) error { return s.provider(ctx, step.Key(ctx), action+" "+o.Item) })
+	request := func(ctx context.Context, action string) error {
+		return step.Do(ctx, action, func(ctx context.Context) error { return s.provider(ctx, step.Key(ctx), action+": "+o.Item) })
 	}
-	if err := warehouse("reserve"); err != nil {
-		return receipt{}, err
+	// Each branch returns the request that undoes it.
+	undo, err := step.Parallel(ctx, map[string]func(context.Context) (string, error){
+		"stock":   func(ctx context.Context) (string, error) { return "release stock", request(ctx, "reserve stock") },
+		"courier": func(ctx context.Context) (string, error) { return "cancel courier", request(ctx, "book courier") },
+	})
+	var paid receipt
+	if err == nil {
+		paid, err = pay(ctx, o)
 	}
-	paid, err := pay(ctx, o)
 	if _, failed := errors.AsType[*step.FailedError](err); failed { // other errors, such as a suspension, need no compensation
-		if err := warehouse("release"); err != nil {
-			return receipt{}, err
+		for _, action := range slices.Sorted(maps.Values(undo)) {
+			if err := request(ctx, action); err != nil {
+				return receipt{}, err
+			}
 		}
 	}
 	if err != nil {
@@ -64,7 +73,7 @@ func (s shop) checkout(ctx context.Context, o order) (receipt, error) {
 	if err := step.Sleep(ctx, "cooling-off", 30*time.Second); err != nil {
 		return receipt{}, err
 	}
-	return paid, warehouse("ship")
+	return paid, request(ctx, "ship")
 }
 
 func pay(ctx context.Context, o order) (receipt, error) {

@@ -1,5 +1,5 @@
-// Command checkout runs a job with steps. It reserves stock, waits for an approval if the order is large, charges the card
-// in a child job, and ships. If the approval or the charge fails, it releases the stock.
+// Command checkout runs a job with steps. It reserves stock and books a courier in parallel, waits for an approval if the order
+// is large, charges the card in a child job, and ships. If anything before the shipment fails, it undoes the reservations.
 //
 // Start "leasemq broker" and this program. Then send an order, and approve it with the id that the first command prints:
 //

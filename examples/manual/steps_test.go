@@ -3,6 +3,7 @@ package manual
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"testing"
 
@@ -17,17 +18,19 @@ import (
 type Trip struct{ Items []string }
 
 func TestATripUndoesItsBookingsIfOneFails(t *testing.T) {
-	undone = nil
-	var mux task.Mux
-	bookTrip := task.NewWithResult[Trip, []string]("trip", task.StepRetries(3))
-	task.HandleWithResult(&mux, bookTrip, trip)
-	job, err := bookTrip.Send(t.Context(), tasktest.New(t, &mux), Trip{Items: []string{"flight", "suite", "car"}})
-	must(t, err)
-	if bookings, err := job.Wait(t.Context()); err == nil {
-		t.Errorf("the trip has the bookings %q, although the suite is sold out", bookings)
-	}
-	if !slices.Equal(undone, []string{"booked flight", "booked car"}) {
-		t.Errorf("the bookings %q were undone", undone)
+	for _, f := range []func(context.Context, Trip) ([]string, error){trip, tripInGoroutines} {
+		undone = nil
+		var mux task.Mux
+		bookTrip := task.NewWithResult[Trip, []string]("trip", task.WithSteps())
+		task.HandleWithResult(&mux, bookTrip, f)
+		job, err := bookTrip.Send(t.Context(), tasktest.New(t, &mux), Trip{Items: []string{"car", "suite", "flight"}})
+		must(t, err)
+		if bookings, err := job.Wait(t.Context()); err == nil {
+			t.Errorf("the trip has the bookings %q, although the suite is sold out", bookings)
+		}
+		if !slices.Equal(undone, []string{"booked car", "booked flight"}) {
+			t.Errorf("the bookings %q were undone", undone)
+		}
 	}
 }
 
@@ -50,6 +53,26 @@ func undo(_ context.Context, booking string) error {
 }
 
 func trip(ctx context.Context, t Trip) ([]string, error) {
+	branches := map[string]func(context.Context) (string, error){}
+	for _, item := range t.Items {
+		branches[item] = func(ctx context.Context) (string, error) {
+			return step.Run(ctx, item, func(ctx context.Context) (string, error) { return book(ctx, item) })
+		}
+	}
+	booked, err := step.Parallel(ctx, branches)
+	bookings := slices.Sorted(maps.Values(booked))
+	if _, hasFailed := errors.AsType[*step.FailedError](err); !hasFailed {
+		return bookings, err
+	}
+	for _, booking := range bookings {
+		if err := step.Do(ctx, "undo "+booking, func(ctx context.Context) error { return undo(ctx, booking) }); err != nil {
+			return nil, err
+		}
+	}
+	return nil, err
+}
+
+func tripInGoroutines(ctx context.Context, t Trip) ([]string, error) {
 	var branches errgroup.Group
 	bookings := make([]string, len(t.Items))
 	for i, item := range t.Items {

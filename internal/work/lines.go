@@ -32,6 +32,7 @@ type jobLine struct {
 	StepRecovery     bool              `json:"step_recovery,omitempty"`
 	SavesHandled     bool              `json:"saves_handled,omitempty"`
 	AtGroupLimit     bool              `json:"at_group_limit,omitempty"`
+	LastTry          bool              `json:"last_try,omitempty"`
 	Token            uint64            `json:"token,string"`
 	Queue            int               `json:"queue"`
 	Tick             time.Time         `json:"tick,omitzero"`

@@ -260,6 +260,7 @@ func (c *child) handle(ctx context.Context, l *lease) error {
 	if l.steps != nil {
 		fields.NextIsNew, fields.StepRecovery, fields.SavesHandled = l.steps.attempt.NextIsNew(), true, true
 		_, fields.AtGroupLimit = l.steps.attempt.Tries()
+		fields.LastTry = l.steps.attempt.IsLastTry(nil)
 	}
 	line := encodeLine(fields)
 	c.mu.Lock()

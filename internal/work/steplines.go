@@ -38,6 +38,8 @@ type stepLine struct {
 
 	Save []string `json:"save"` // see saves_handled in the job line
 
+	InBranch bool `json:"in_branch"` // belongs to the feature step_parallel
+
 	report *report // has the fields that other types of lines have too
 
 	followsBroadcast bool // set for a fail line if all processes have been signalled
@@ -87,6 +89,11 @@ type stepReply struct {
 	Stalled         bool     `json:"stalled,omitempty"`
 
 	Unsaved []string `json:"unsaved,omitempty"` // answers stepLine.Save
+
+	// These fields belong to the feature step_parallel.
+	OnlyBranch bool `json:"only_branch,omitempty"`
+	LastTry    bool `json:"last_try,omitempty"`
+	MayBePlain bool `json:"may_be_plain,omitempty"`
 }
 
 type listedStep struct {
@@ -109,12 +116,12 @@ type endedChild struct {
 type stepOp struct {
 	inOrder  bool // later lines of the job wait for it, so that it needs no reply
 	suspends bool
-	run      func(a *attempt.Attempt, l *stepLine, children []attempt.Child, reply *stepReply) error
+	run      func(a *attempt.Branch, l *stepLine, children []attempt.Child, reply *stepReply) error
 }
 
 var stepOps = map[string]stepOp{
 	"begin": {inOrder: true, run: beginRun},
-	"save": {run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, reply *stepReply) error {
+	"save": {run: func(a *attempt.Branch, l *stepLine, _ []attempt.Child, reply *stepReply) error {
 		value := l.report.data()
 		if l.report.longData {
 			a.AbandonRun(l.Name)
@@ -127,47 +134,47 @@ var stepOps = map[string]stepOp{
 		}
 		return err
 	}},
-	"abandon": {inOrder: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, _ *stepReply) error {
+	"abandon": {inOrder: true, run: func(a *attempt.Branch, l *stepLine, _ []attempt.Child, _ *stepReply) error {
 		a.AbandonRun(l.Name)
 		return nil
 	}},
-	"fail": {inOrder: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, _ *stepReply) error {
+	"fail": {inOrder: true, run: func(a *attempt.Branch, l *stepLine, _ []attempt.Child, _ *stepReply) error {
 		if l.followsBroadcast { // the failure must be neither saved nor compensated for
 			a.AbandonRun(l.Name)
 			return a.Stop(errRelease)
 		}
 		return a.Fail(l.Name, l.failedTry())
 	}},
-	"misfit": {inOrder: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, _ *stepReply) error {
+	"misfit": {inOrder: true, run: func(a *attempt.Branch, l *stepLine, _ []attempt.Child, _ *stepReply) error {
 		a.Misfit(l.Name, l.Kind == "wait")
 		return nil
 	}},
-	"proceed": {inOrder: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, reply *stepReply) (err error) {
+	"proceed": {inOrder: true, run: func(a *attempt.Branch, l *stepLine, _ []attempt.Child, reply *stepReply) (err error) {
 		reply.Unsaved, err = a.Proceed(l.Name, l.Failed, l.Save)
 		return err
 	}},
-	"escape": {inOrder: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, _ *stepReply) error {
+	"escape": {inOrder: true, run: func(a *attempt.Branch, l *stepLine, _ []attempt.Child, _ *stepReply) error {
 		a.Escape(l.Name)
 		return nil
 	}},
-	"waiting": {run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, reply *stepReply) error {
+	"waiting": {run: func(a *attempt.Branch, l *stepLine, _ []attempt.Child, reply *stepReply) error {
 		reply.Stalled = a.ShouldStopWaiting(time.Now().Add(-l.duration()), l.SavesFailure)
 		return nil
 	}},
-	"sleep": {suspends: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, _ *stepReply) error {
+	"sleep": {suspends: true, run: func(a *attempt.Branch, l *stepLine, _ []attempt.Child, _ *stepReply) error {
 		return a.Sleep(l.Name, l.duration())
 	}},
-	"wait": {suspends: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, reply *stepReply) error {
+	"wait": {suspends: true, run: func(a *attempt.Branch, l *stepLine, _ []attempt.Child, reply *stepReply) error {
 		value, timedOut, err := a.Wait(l.Name, attempt.Signal{Name: l.Signal, Timeout: l.duration(), KeepOpen: l.KeepOpen})
 		reply.TimedOut = timedOut
 		reply.Data, reply.DataBase64 = textOrBytes(value)
 		return err
 	}},
-	"list_saved": {inOrder: true, run: func(a *attempt.Attempt, _ *stepLine, _ []attempt.Child, reply *stepReply) error {
+	"list_saved": {inOrder: true, run: func(a *attempt.Branch, _ *stepLine, _ []attempt.Child, reply *stepReply) error {
 		list, err := a.ListSaved()
 		if a.ReportsFailures {
 			reply.Unlisted, reply.ReplayFirst = a.Outline()
-			reply.Order, reply.HasSavedFailure = a.Order()
+			reply.Order, reply.HasSavedFailure, reply.MayBePlain = a.Order()
 		}
 		reply.Steps = make(map[string]listedStep, len(list))
 		for _, s := range list {
@@ -176,11 +183,11 @@ var stepOps = map[string]stepOp{
 		}
 		return err
 	}},
-	"list_sent": {run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, reply *stepReply) (err error) {
+	"list_sent": {run: func(a *attempt.Branch, l *stepLine, _ []attempt.Child, reply *stepReply) (err error) {
 		reply.ChildKeys, err = a.SentKeys(l.Name)
 		return err
 	}},
-	"send": {run: func(a *attempt.Attempt, l *stepLine, children []attempt.Child, reply *stepReply) error {
+	"send": {run: func(a *attempt.Branch, l *stepLine, children []attempt.Child, reply *stepReply) error {
 		if len(children) != 1 {
 			return a.Reject("step %q must send one child, not %d", l.Name, len(children))
 		}
@@ -188,7 +195,7 @@ var stepOps = map[string]stepOp{
 		reply.ID = idText(id)
 		return err
 	}},
-	"gather": {suspends: true, run: func(a *attempt.Attempt, l *stepLine, children []attempt.Child, reply *stepReply) error {
+	"gather": {suspends: true, run: func(a *attempt.Branch, l *stepLine, children []attempt.Child, reply *stepReply) error {
 		ended, timedOut, err := a.Gather(l.Name, children, l.duration())
 		reply.TimedOut = timedOut
 		for i := range ended {
@@ -196,15 +203,15 @@ var stepOps = map[string]stepOp{
 		}
 		return err
 	}},
-	"reject": {inOrder: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, _ *stepReply) error {
+	"reject": {inOrder: true, run: func(a *attempt.Branch, l *stepLine, _ []attempt.Child, _ *stepReply) error {
 		return a.Reject("%s", l.report.Error)
 	}},
-	"decline": {inOrder: true, run: func(a *attempt.Attempt, l *stepLine, _ []attempt.Child, _ *stepReply) error {
+	"decline": {inOrder: true, run: func(a *attempt.Branch, l *stepLine, _ []attempt.Child, _ *stepReply) error {
 		return a.Decline(errors.New(l.report.Error))
 	}},
 }
 
-func beginRun(a *attempt.Attempt, l *stepLine, _ []attempt.Child, reply *stepReply) error {
+func beginRun(a *attempt.Branch, l *stepLine, _ []attempt.Child, reply *stepReply) error {
 	begin := a.BeginRun
 	if l.Op != "begin" || l.Request == 0 { // the process has not waited for permission
 		begin = a.AnnounceRun
@@ -272,7 +279,7 @@ func (l *stepLine) newReply() *stepReply {
 // setError describes the final failure of a function or the error that has stopped the attempt, if there is one.
 func (r *stepReply) setError(err error) {
 	if failed, ok := err.(*attempt.RunError); ok {
-		r.Failed, r.ErrorType, r.Error = true, failed.Type, failed.Text
+		r.Failed, r.ErrorType, r.Error, r.MayBePlain = true, failed.Type, failed.Text, failed.MayBePlain
 		return
 	}
 	switch {

@@ -120,7 +120,10 @@ func (s *jobSteps) serve(line *stepLine, send func(*stepReply)) error {
 		s.children[line.Request] = children
 		return nil
 	}
-	lacksBegin := s.noteRun(line)
+	lacksBegin, branch := s.noteRun(line), s.attempt.Root
+	if line.InBranch { // the process keeps track of its branches
+		branch = branch.NewBranch()
+	}
 	turn, next := s.turn, make(chan struct{})
 	if s.turn = next; !op.suspends {
 		s.storing.Add(1)
@@ -130,13 +133,13 @@ func (s *jobSteps) serve(line *stepLine, send func(*stepReply)) error {
 		reply := line.newReply()
 		var err error
 		if lacksBegin { // a later line must not suspend the job before this step has begun
-			err = beginRun(s.attempt, line, nil, reply)
+			err = beginRun(branch, line, nil, reply)
 		}
 		if s.timers.end(line); !op.inOrder {
 			close(next)
 		}
 		if err == nil && !reply.Saved {
-			err = op.run(s.attempt, line, children, reply)
+			err = op.run(branch, line, children, reply)
 		}
 		isDelayed := line.Op == "begin" && err == nil && !reply.Saved && !s.timers.begin(line)
 		if !op.suspends {
@@ -155,9 +158,11 @@ func (s *jobSteps) serve(line *stepLine, send func(*stepReply)) error {
 		}
 		if line.Request != 0 {
 			reply.setError(err)
+			reply.OnlyBranch = branch.IsPausedAlone()
 			reply.LastAttempt, reply.Rewinds = s.delivery.IsLastAttempt(), s.attempt.Rewinds()
 			if s.attempt.ReportsFailures {
 				reply.Failures, reply.AtGroupLimit = s.attempt.Tries()
+				reply.LastTry = s.attempt.IsLastTry(nil)
 			}
 			s.replying.Lock()
 			defer s.replying.Unlock()
@@ -183,7 +188,7 @@ func (s *jobSteps) noteRun(line *stepLine) (lacksBegin bool) {
 // finish returns the job's outcome, given the one that the process has reported.
 func (s *jobSteps) finish(reported error) error {
 	s.storing.Wait()
-	outcome := s.attempt.Finish(s.timers.finish(s.attempt, reported))
+	outcome := s.attempt.Finish(s.timers.finish(s.attempt.Root, reported))
 	if traced, ok := errors.AsType[*client.TracedError](reported); ok && !errors.Is(outcome, traced) {
 		return &client.TracedError{Err: outcome, File: traced.File, Line: traced.Line, Traceback: traced.Traceback}
 	}

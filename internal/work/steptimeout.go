@@ -142,7 +142,7 @@ func (t *stepTimers) end(line *stepLine) {
 
 // finish returns the error for Attempt.Finish, given the outcome of the job's process. After the last try of an overdue
 // function, it releases the job, whose next attempt then finds the saved failure.
-func (t *stepTimers) finish(a *attempt.Attempt, outcome error) error {
+func (t *stepTimers) finish(a *attempt.Branch, outcome error) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, timer := range t.running {

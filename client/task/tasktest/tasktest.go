@@ -51,7 +51,7 @@ const maxAttempts = 1000
 type Queue struct {
 	// AllowFailures lets jobs be retried after an ordinary error or a panic. By default these fail the test and make the
 	// job dead, so that a bug is not retried out of sight. client.RetryAfter, client.ErrReject and the errors of
-	// step.Try's function are always allowed.
+	// a step's function are always allowed.
 	AllowFailures bool
 
 	t       testing.TB

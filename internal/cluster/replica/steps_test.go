@@ -115,9 +115,9 @@ func (l *stepLoad) runParent(a *attempt.Attempt, d *client.Delivery) error {
 	l.mu.Lock()
 	confirmed := l.saved[d.ID]
 	l.mu.Unlock()
-	value, saved, err := a.BeginRun("first")
+	value, saved, err := a.Root.BeginRun("first")
 	if err == nil && !saved {
-		value, err = a.Save("first", fmt.Append(nil, d.Token), 0)
+		value, err = a.Root.Save("first", fmt.Append(nil, d.Token), 0)
 	}
 	if err != nil {
 		return err
@@ -129,18 +129,18 @@ func (l *stepLoad) runParent(a *attempt.Attempt, d *client.Delivery) error {
 	l.saved[d.ID] = string(value)
 	l.mu.Unlock()
 
-	if err := a.Sleep("nap", 700*time.Millisecond); err != nil {
+	if err := a.Root.Sleep("nap", 700*time.Millisecond); err != nil {
 		return err
 	}
 	var children []attempt.Child
 	for _, n := range []string{"1", "2", "4"} {
 		children = append(children, attempt.Child{Key: n, Message: &client.Message{Topic: stepsName, Tag: "child", Body: []byte(n)}})
 	}
-	ended, _, err := a.Gather("parts", children, 0)
+	ended, _, err := a.Root.Gather("parts", children, 0)
 	if err != nil {
 		return err
 	}
-	signal, _, err := a.Wait("go", attempt.Signal{})
+	signal, _, err := a.Root.Wait("go", attempt.Signal{})
 	if err != nil {
 		return err
 	}

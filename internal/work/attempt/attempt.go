@@ -6,6 +6,7 @@
 // outcome of the attempt, whatever the handler returns, and every later step returns it without doing anything.
 //
 // A pause is a suspension, the retry of a step, or a graceful shutdown. It lets the running functions finish and be saved.
+// In a branch of a parallel, it stops the attempt only when the other branches have ended.
 package attempt
 
 import (
@@ -13,6 +14,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -28,7 +30,7 @@ import (
 type Options struct {
 	// OnWarning logs a likely bug in the job's code. args are as for slog.
 	OnWarning func(message string, args ...any)
-	// StepRetries, if not nil, gives every function of the job tries of its own. The caller applies it.
+	// StepRetries, if not nil, replaces the job's limit on retries for its functions. The caller applies it.
 	StepRetries *int
 	// ReportsFailures says that the caller calls Proceed and Escape, so the mere beginning of a step handles no failure.
 	// Only another process knows which steps it has replayed by itself, and which began before it saw a failure.
@@ -38,6 +40,8 @@ type Options struct {
 // Attempt is one run of a handler that has declared steps. It is safe for concurrent use.
 type Attempt struct {
 	Options // set them before the first step
+	// Root is the job's own function.
+	Root *Branch
 
 	d       *client.Delivery
 	ctx     context.Context // the handler's
@@ -50,30 +54,35 @@ type Attempt struct {
 
 	// entering is held while a step begins, which may need requests. It is taken before mu.
 	entering sync.Mutex
-	// inspected is the argument of NoteInspection until the next step begins. It is atomic because errors.As may run under mu.
-	inspected atomic.Pointer[string]
+	// jobsRetries keeps the job's limit on retries once the retry of a step has lifted it.
+	jobsRetries atomic.Pointer[int]
 
-	mu         sync.Mutex
-	changed    sync.Cond // running, waiting, branches or finished has changed, or ctx has ended
-	loaded     bool
-	rewinds    int
-	saved      map[string]*savedStep // the stored steps that this attempt has not reached
-	replayed   map[string]*savedStep // those that BeginRun or ListSaved has returned
-	used       map[string]bool       // the names of this attempt; true while the function of that step runs
-	running    int
-	ownRetries map[string]int // the limits of the running functions that have one, under Handle
+	mu       sync.Mutex
+	changed  sync.Cond // running, waiting, Branch.numCalls or finished has changed, or ctx has ended
+	loaded   bool
+	rewinds  int
+	saved    map[string]*savedStep // the stored steps that this attempt has not reached
+	replayed map[string]*savedStep // those that BeginRun or ListSaved has returned
+	used     map[string]bool       // the names of this attempt; true while the function of that step runs
+	running  int
+	calls    map[string]int // for each step, how many others were called before it
+	// functions has the steps whose function is running under Handle, and whether their context was live at its start.
+	functions          map[*Call]bool
+	failedInGoroutines []*Call
 	// waiting has the steps that may suspend the job and have not returned. numSuspending of them have nothing left to store.
-	waiting       map[string]protocol.StepKind
-	numSuspending int
-	failures      failures
-	plain         plainFailures
-	branches      branches
-	// firstNewCall is the lowest number in branches.calls of a step that has reset the job's failures, or noCall.
+	waiting             map[string]protocol.StepKind
+	numSuspending       int
+	suspendedBy         string // the first step that must wait
+	isSuspendedByGather bool
+	failures            failures
+	// firstNewCall is the lowest number in calls of a step that has reset the job's failures, or noCall.
 	firstNewCall int
 	full         bool
 	pausing      error // stops the attempt when no step is busy
 	stopped      error
-	returned     bool // the job's code has returned
+	cancelled    string // a step whose function the job's code has cancelled
+	panicked     error  // see NotePanic
+	returned     bool   // the job's code has returned
 	finished     bool
 }
 
@@ -82,6 +91,9 @@ type savedStep struct {
 	client.Step
 	children map[string]*client.Step
 }
+
+// noCall is above every number in Attempt.calls.
+const noCall = math.MaxInt
 
 // postponement is how long a job waits while the broker cannot store its steps.
 const postponement = 5 * time.Second
@@ -99,7 +111,8 @@ func Begin(ctx context.Context, d *client.Delivery, decline func(why error) erro
 		d: d, ctx: ctx, decline: decline, loaded: !d.HasSteps, firstNewCall: noCall,
 		used: map[string]bool{}, replayed: map[string]*savedStep{}, waiting: map[string]protocol.StepKind{},
 	}
-	a.changed.L, a.branches.calls, a.failures.answered = &a.mu, map[string]int{}, map[string]bool{}
+	a.Root = &Branch{Attempt: a}
+	a.changed.L, a.calls, a.failures.answered = &a.mu, map[string]int{}, map[string]bool{}
 	a.patience, a.endPatience = context.WithCancel(context.Background())
 	return a, nil
 }
@@ -120,8 +133,16 @@ func (a *Attempt) Finish(err error) error {
 	a.entering.Lock()
 	defer a.entering.Unlock()
 	a.mu.Lock()
-	if a.returned = true; a.pausing != nil {
+	a.returned = true
+	if !IsFailure(err) && a.panicked != nil {
+		err = a.panicked
+	}
+	isOverridden := a.Root.paused == nil && errors.Is(a.pausing, client.ErrSuspended) && IsFailure(err) // as in Branch.Join
+	if a.pausing != nil && !isOverridden {
 		_ = a.stopLocked(a.pausing)
+	}
+	if err == nil {
+		_ = a.checkNothingOvertaken() // an error stops the attempt
 	}
 	a.mu.Unlock()
 	if err == nil || errtree.IsOnly(err, client.ErrDuplicate) {
@@ -183,8 +204,9 @@ var errFinished = errors.New("a step was called after its job had returned")
 
 // enter begins the step with a name, and returns what is stored of it, or nil. After a step that may suspend the job, the
 // caller must call leave in any case. despitePause admits a step that another process began before it learned of a pause.
-func (a *Attempt) enter(name string, kind protocol.StepKind, despitePause bool) (*savedStep, error) {
-	if err := a.claim(name, kind, despitePause); err != nil {
+func (b *Branch) enter(name string, kind protocol.StepKind, despitePause bool) (*savedStep, error) {
+	a := b.Attempt
+	if err := b.claim(name, kind, despitePause); err != nil {
 		return nil, err
 	}
 	a.entering.Lock()
@@ -203,12 +225,6 @@ func (a *Attempt) enter(name string, kind protocol.StepKind, despitePause bool) 
 	case s == nil && full:
 		return nil, a.Reject("step %q: %s", name, protocol.JobIsFull)
 	}
-	if err := a.checkSamePath(name, s == nil); err != nil {
-		return nil, err
-	}
-	if _, err := a.saveFollowed(name, s == nil); err != nil {
-		return nil, err
-	}
 	if hasHandled {
 		if err := a.handleFailures(name, s == nil); err != nil {
 			return nil, err
@@ -218,7 +234,8 @@ func (a *Attempt) enter(name string, kind protocol.StepKind, despitePause bool) 
 }
 
 // claim checks that a step may begin, and notes its name.
-func (a *Attempt) claim(name string, kind protocol.StepKind, despitePause bool) error {
+func (b *Branch) claim(name string, kind protocol.StepKind, despitePause bool) error {
+	a := b.Attempt
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	_, used := a.used[name]
@@ -227,6 +244,8 @@ func (a *Attempt) claim(name string, kind protocol.StepKind, despitePause bool) 
 		return a.stopped
 	case a.returned:
 		return cmp.Or(a.stopped, errFinished)
+	case b.pauseOfBranch() != nil:
+		return b.pauseOfBranch()
 	case err != nil:
 		return a.stopLocked(mistake("%.40q: %v", name, err))
 	case used:
@@ -234,15 +253,15 @@ func (a *Attempt) claim(name string, kind protocol.StepKind, despitePause bool) 
 	}
 	if kind != protocol.StepRun && kind != protocol.StepSend {
 		for other, otherKind := range a.waiting {
-			if kind != protocol.StepGather || otherKind != protocol.StepGather {
-				return a.stopLocked(mistake("steps %q and %q wait at the same time: to wait for the first of several events, "+
-					"let each send the same signal, and use the timeout of that one wait as the timer", other, name))
+			// The branches of a parallel replay their waits at the same time, so suspend checks those.
+			if b.parent == nil && (kind != protocol.StepGather || otherKind != protocol.StepGather) {
+				return a.stopLocked(waitAtTheSameTime(other, name))
 			}
 		}
 		a.waiting[name] = kind
 	}
 	a.used[name] = false
-	a.branches.noteCall(name)
+	a.noteCall(name)
 	a.failures.remove(name) // the code tries the step again
 	a.failures.noteBegun(name)
 	for _, f := range a.failures.unhandled {
@@ -250,6 +269,21 @@ func (a *Attempt) claim(name string, kind protocol.StepKind, despitePause bool) 
 	}
 	return nil
 }
+
+func waitAtTheSameTime(first, second string) error {
+	return mistake("steps %q and %q wait at the same time: to wait for the first of several events, "+
+		"let each send the same signal, and use the timeout of that one wait as the timer", first, second)
+}
+
+// noteCall needs a.mu.
+func (a *Attempt) noteCall(name string) {
+	if _, ok := a.calls[name]; !ok {
+		a.calls[name] = len(a.calls)
+	}
+}
+
+// isOver needs a.mu.
+func (a *Attempt) isOver() bool { return a.stopped != nil || a.returned }
 
 // leave ends a step that may suspend the job.
 func (a *Attempt) leave(name string) {
@@ -262,18 +296,22 @@ func (a *Attempt) leave(name string) {
 // ErrPausing is the error of BeginRun and Fail, outside Handle, if they pause the attempt. The caller must call AwaitPause.
 var ErrPausing = errors.New("the attempt pauses when its running functions have ended")
 
-// pause begins to stop the attempt. The caller holds a.mu.
-func (a *Attempt) pause(why error) error {
-	if a.stopped != nil {
-		return a.stopped
+// pause stops a branch of a parallel, or begins to stop the attempt. The caller holds b.mu.
+func (b *Branch) pause(why error) error {
+	if b.stopped != nil {
+		return b.stopped
 	}
-	if a.pausing = cmp.Or(a.pausing, why); a.waitsAtEnd {
-		if a.running > 0 {
-			go a.limitPause()
-		}
-		return a.stopLocked(why)
+	b = b.owner()
+	b.paused, b.pausing = moreUrgent(b.paused, why), moreUrgent(b.pausing, why)
+	switch {
+	case b.parent != nil:
+		return b.paused
+	case !b.waitsAtEnd:
+		return ErrPausing
+	case b.running > 0:
+		go b.limitPause()
 	}
-	return ErrPausing
+	return b.stopLocked(b.pausing)
 }
 
 // AwaitPause waits until the running functions have been saved, and then stops the attempt. Other steps can begin
@@ -285,11 +323,18 @@ func (a *Attempt) AwaitPause() error {
 	return a.stopLocked(a.pausing)
 }
 
-// suspend pauses the attempt for a step that must wait.
-func (a *Attempt) suspend() error {
+// suspend pauses the branch for a step that must wait. The broker resumes a job for only one step, so only gathers may
+// wait together: the job needs all of their children anyway.
+func (b *Branch) suspend(name string, isGather bool) error {
+	a := b.Attempt
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if err := a.pause(client.ErrSuspended); err != ErrPausing {
+	if a.suspendedBy == "" {
+		a.suspendedBy, a.isSuspendedByGather = name, isGather
+	} else if !isGather || !a.isSuspendedByGather {
+		return a.stopLocked(waitAtTheSameTime(a.suspendedBy, name))
+	}
+	if err := b.pause(client.ErrSuspended); err != ErrPausing {
 		return err
 	}
 	a.numSuspending++

@@ -1,6 +1,7 @@
 package attempt
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"slices"
@@ -32,17 +33,20 @@ const (
 
 // failure is the failure of one step in this attempt, whether it is new or replayed.
 type failure struct {
-	step    string
-	kind    failureKind
-	changes []plumbing.StepChange // to be stored when the failure is handled
-	err     error                 // what a Go function has got from the step
-	escaped bool                  // see Attempt.Escape
-	seen    bool                  // the code has begun a step since, perhaps only to replay it in another branch
-	handled bool
-	isSaved bool             // the failure of a function is replayed, or a later step has saved it
-	nextAt  int              // if handled: the index in failures.begun of the step that followed
-	child   client.MessageID // a dead child that a mere retry cannot resume
-	signal  string           // of a wait that has timed out
+	step     string
+	kind     failureKind
+	changes  []plumbing.StepChange // to be stored when the failure is handled
+	err      error                 // what a Go function has got from the step
+	raisedIn *Branch               // where it has got that
+	escaped  bool                  // see Attempt.Escape
+	seen     bool                  // the code has begun a step since, perhaps only to replay it in another branch
+	handled  bool
+	isSaved  bool             // the failure of a function is replayed, or a later step has saved it
+	nextAt   int              // if handled: the index in failures.begun of the step that followed
+	child    client.MessageID // a dead child that a mere retry cannot resume
+	signal   string           // of a wait that has timed out
+
+	plainSave *plumbing.StepChange // saves the failure of a plain step
 
 	numEarlierCalls int  // the steps that the job's code had called when it saw the failure
 	wasLastTry      bool // at the moment at which the function failed
@@ -60,6 +64,8 @@ type failures struct {
 	// order has the stored steps that are not open. Each failure follows the steps that were stored before it ended.
 	order       []string
 	hasSavedRun bool            // the failure of a function is stored
+	mayBePlain  bool            // the function mayBePlain accepts one of those
+	afterPlain  []string        // the steps that were stored after it, and have not failed
 	answered    map[string]bool // the signals whose latest wait has got one
 }
 
@@ -83,6 +89,10 @@ func (fs *failures) noteStored(steps []client.Step) {
 			continue
 		}
 		fs.stored = append(fs.stored, storedSpan{s.Name, s.AddedAt, s.EndedAt})
+		if fs.mayBePlain && !hasFailed[s.Name] {
+			fs.afterPlain = append(fs.afterPlain, s.Name)
+		}
+		fs.mayBePlain = fs.mayBePlain || mayBePlain(s)
 		followsFailure = followsFailure || hasFailed[s.Name]
 		if s.State == client.StepOpen {
 			continue
@@ -108,7 +118,7 @@ func (a *Attempt) followers(f *failure) (names []string) {
 	fs := &a.failures
 	if i := slices.IndexFunc(fs.stored, func(s storedSpan) bool { return s.name == f.step }); i >= 0 && f.kind != deadChildren {
 		for _, s := range fs.stored[i+1:] {
-			call, wasCalled := a.branches.calls[s.name]
+			call, wasCalled := a.calls[s.name]
 			isParallel := s.added.Before(fs.stored[i].ended) || wasCalled && call < f.numEarlierCalls
 			if f.kind == finalRun || !isParallel { // the broker keeps a saved failure that any step follows
 				names = append(names, s.name)
@@ -188,16 +198,13 @@ func (a *Attempt) Proceed(next string, failed, save []string) (unsaved []string,
 		return nil, err
 	}
 	a.mu.Lock()
-	for _, name := range save {
-		a.plain.follow(name, next)
-	}
 	for _, name := range failed {
 		f := a.failures.find(name)
-		f.seen, f.numEarlierCalls = true, min(f.numEarlierCalls, len(a.branches.calls))
+		f.seen, f.numEarlierCalls = true, min(f.numEarlierCalls, len(a.calls))
 	}
 	isNew := a.saved[next] == nil && a.replayed[next] == nil
 	a.mu.Unlock()
-	if unsaved, err = a.saveFollowed(next, isNew); err != nil {
+	if unsaved, err = a.savePlainFailures(save, isNew); err != nil {
 		return nil, err
 	}
 	return unsaved, a.handleFailures(next, isNew)
@@ -224,8 +231,8 @@ func (a *Attempt) handleFailures(next string, isNew bool) error {
 			changes = append(changes, f.changes...)
 		} else if next != "" && !f.isSaved {
 			a.Warn("a job has continued after the failure of a step that is not saved, so that step can run again",
-				"failed_step", f.step, "next_step", next, "hint", "give the step its own retries and timeout: "+
-					"step.options(...).run or step_retries in Python, step.Try or task.StepRetries in Go")
+				"failed_step", f.step, "next_step", next, "hint", "give the step its own retries and timeout, "+
+					"as with step.options(...).run or step_retries in Python")
 			a.tryChange(f.changes)
 		}
 	}
@@ -241,10 +248,7 @@ func (a *Attempt) handleFailures(next string, isNew bool) error {
 
 // causes reports whether the outcome of an attempt comes from the failure.
 func (f *failure) causes(outcome error, isStopped bool) bool {
-	if f.err != nil && errors.Is(outcome, f.err) {
-		return true
-	}
-	return !isStopped && (f.escaped || f.usesJobsRetries() && f.err != nil && strings.HasSuffix(outcome.Error(), ": "+f.err.Error())) // wrapped with %v
+	return f.err != nil && errors.Is(outcome, f.err) || !isStopped && f.escaped
 }
 
 // conclude stores what the failures mean for later attempts, and returns the outcome with advice for the operator.
@@ -302,7 +306,8 @@ func (a *Attempt) lastChanges(isDead, isUncaught bool) (changes []plumbing.StepC
 		switch {
 		case f.isUnstored():
 			if changes = append(changes, f.changes[0]); isDead { // a retry of the job gives the step new tries
-				changes[len(changes)-1].Op = protocol.NoteFailure
+				note := &changes[len(changes)-1]
+				note.Op, note.Value = protocol.NoteFailure, bytes.TrimSuffix(note.Value, []byte(finalMark))
 			}
 		case f.kind == unsavedRun && f.escaped:
 			changes = append(changes, f.changes...)

@@ -1,6 +1,7 @@
 package attempt
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -10,10 +11,15 @@ import (
 
 type contextKey struct{}
 
-// FromContext returns the attempt of a handler that Handle has called, or nil.
-func FromContext(ctx context.Context) *Attempt {
-	a, _ := ctx.Value(contextKey{}).(*Attempt)
-	return a
+// FromContext returns the branch of a handler that Handle has called, or nil.
+func FromContext(ctx context.Context) *Branch {
+	b, _ := ctx.Value(contextKey{}).(*Branch)
+	return b
+}
+
+// NewContext returns the context for the code of a branch.
+func NewContext(ctx context.Context, b *Branch) context.Context {
+	return context.WithValue(ctx, contextKey{}, b)
 }
 
 var errNotReturned = errors.New("the handler has not returned")
@@ -37,13 +43,22 @@ func Handle(ctx context.Context, d *client.Delivery, h client.Handler, decline f
 		a.mu.Unlock()
 		err = a.Finish(err)
 	}()
-	return h(context.WithValue(ctx, contextKey{}, a), d)
+	return h(NewContext(ctx, a.Root), d)
 }
 
-func (a *Attempt) isPaused() bool {
+// NotePanic makes the attempt fail, and keeps later steps from beginning. A replay would not repeat the panic of what, so neither
+// a deferred step nor one after recover may react to it.
+func (a *Attempt) NotePanic(what string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.pausing != nil
+	a.panicked = cmp.Or(a.panicked, errors.New(what+" has panicked"))
+}
+
+// Panicked returns the error of NotePanic, or nil.
+func (a *Attempt) Panicked() error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.panicked
 }
 
 // IsInterrupted reports whether the handler's context has ended.
@@ -51,29 +66,3 @@ func (a *Attempt) IsInterrupted() bool { return a.ctx.Err() != nil }
 
 // Delivery returns the delivery that the attempt works on.
 func (a *Attempt) Delivery() *client.Delivery { return a.d }
-
-// RunContext returns the context for the function of a step. It ends with ctx, except that it ignores a cancellation after
-// a pause, such as that of an errgroup. The function can then finish and be saved, unless it stalls.
-func (a *Attempt) RunContext(ctx context.Context) (_ context.Context, release func()) {
-	run, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
-	follow := func() {
-		if errors.Is(ctx.Err(), context.Canceled) && !a.isPaused() {
-			cancel(context.Cause(ctx))
-		}
-	}
-	follow()
-	stopFollowing := context.AfterFunc(ctx, follow)
-	stopLimiting := context.AfterFunc(a.patience, func() { cancel(client.ErrStalled) })
-	stopWatching := context.AfterFunc(a.ctx, func() { cancel(context.Cause(a.ctx)) })
-	stopTimer := func() {}
-	if deadline, ok := ctx.Deadline(); ok {
-		run, stopTimer = context.WithDeadline(run, deadline)
-	}
-	return run, func() {
-		stopFollowing()
-		stopLimiting()
-		stopWatching()
-		stopTimer()
-		cancel(nil)
-	}
-}

@@ -36,7 +36,7 @@ func (a *Attempt) ShouldStopWaiting(began time.Time, mayCompensate bool) bool {
 func (a *Attempt) warnOfLongWait(began time.Time) {
 	if time.Since(began) >= warnOfWaitAfter && a.mayLimitWait() {
 		a.Warn("an attempt has waited for parallel steps for a minute", "running", a.listRunning(),
-			"hint", "if steps depend on each other, cancel them with a TaskGroup or an errgroup, or merge them into one step")
+			"hint", "if steps depend on each other, merge them into one step")
 	}
 }
 

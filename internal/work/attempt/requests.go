@@ -43,10 +43,7 @@ func (a *Attempt) load() error {
 	if err == nil {
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		a.saved, a.loaded, a.branches.unreached = saved, true, map[string]bool{}
-		for _, name := range a.failures.replayFirst {
-			a.branches.unreached[name] = true
-		}
+		a.saved, a.loaded = saved, true
 	}
 	return err
 }
@@ -138,7 +135,7 @@ func (a *Attempt) change(changes ...plumbing.StepChange) ([]protocol.StepResult,
 			defer a.mu.Unlock()
 			a.full = a.full || full
 			if changes[0].Op.AddsStep() {
-				a.firstNewCall = min(a.firstNewCall, a.branches.calls[changes[0].Name])
+				a.firstNewCall = min(a.firstNewCall, a.calls[changes[0].Name])
 			}
 			return results, nil
 		}

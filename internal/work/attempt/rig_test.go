@@ -40,7 +40,7 @@ type rig struct {
 
 // job is an attempt with a few shortcuts.
 type job struct {
-	*attempt.Attempt
+	*attempt.Branch
 	r   *rig
 	d   *client.Delivery
 	ctx context.Context
@@ -127,7 +127,7 @@ func (r *rig) handle(ctx context.Context, d *client.Delivery) error {
 		return err
 	}
 	r.count(d.Tag())
-	return a.Finish(f(&job{a, r, d, ctx}))
+	return a.Finish(f(&job{a.Root, r, d, ctx}))
 }
 
 // count counts an event, and returns how often it has happened.

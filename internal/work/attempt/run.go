@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"strings"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -20,6 +21,8 @@ import (
 type RunError struct {
 	Type string // the name of the error's type, or TimeoutType
 	Text string
+	// MayBePlain says that 0.11 or a plain step has saved the failure, so the job's code may have got the function's own error.
+	MayBePlain bool
 }
 
 func (e *RunError) Error() string { return e.Text }
@@ -32,42 +35,42 @@ const maxErrorBytes = 1024
 
 // TimeoutError describes a function that has exceeded a time-out.
 func TimeoutError(timeout time.Duration) RunError {
-	return RunError{TimeoutType, fmt.Sprintf("its function exceeded the timeout of %v", timeout)}
+	return RunError{Type: TimeoutType, Text: fmt.Sprintf("its function exceeded the timeout of %v", timeout)}
 }
 
 // BeginRun begins a step that runs a function. If the step is saved, it returns the value or a *RunError. Otherwise the
 // caller runs the function, and must then call Save, Fail or AbandonRun.
 //
 // During a graceful shutdown, BeginRun pauses the attempt instead, because the function might have to be cut short.
-func (a *Attempt) BeginRun(name string) (value []byte, saved bool, err error) {
-	return a.beginRun(name, false)
+func (b *Branch) BeginRun(name string) (value []byte, saved bool, err error) {
+	return b.beginRun(name, false)
 }
 
 // AnnounceRun is BeginRun for a function that the caller has already started, because of NextIsNew.
-func (a *Attempt) AnnounceRun(name string) (value []byte, saved bool, err error) {
-	return a.beginRun(name, true)
+func (b *Branch) AnnounceRun(name string) (value []byte, saved bool, err error) {
+	return b.beginRun(name, true)
 }
 
-func (a *Attempt) beginRun(name string, hasStarted bool) (value []byte, saved bool, err error) {
-	s, err := a.enter(name, protocol.StepRun, hasStarted)
+func (b *Branch) beginRun(name string, hasStarted bool) (value []byte, saved bool, err error) {
+	s, err := b.enter(name, protocol.StepRun, hasStarted)
 	if err != nil {
 		return nil, false, err
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	switch {
 	case s != nil:
-		a.replayed[name] = s
-		value, err = a.resultOf(s)
+		b.replayed[name] = s
+		value, err = b.resultOf(s)
 		return value, true, err
 	case hasStarted:
-	case a.stopped != nil: // a concurrent step has paused the attempt, and does not wait for this one
-		return nil, false, a.stopped
-	case clienthook.Of(a.d).IsShuttingDown() && !a.failures.hasUnsaved(): // another worker would repeat the step that has failed
-		return nil, false, a.pause(&postponedError{client.ErrShutdown, 0})
+	case b.stopped != nil: // a concurrent step has paused the attempt, and does not wait for this one
+		return nil, false, b.stopped
+	case clienthook.Of(b.d).IsShuttingDown() && !b.failures.hasUnsaved(): // another worker would repeat the step that has failed
+		return nil, false, b.pause(&postponedError{client.ErrShutdown, 0})
 	}
-	a.used[name] = true
-	a.running++
+	b.used[name] = true
+	b.running++
 	return nil, false, nil
 }
 
@@ -76,40 +79,40 @@ func (a *Attempt) resultOf(s *savedStep) ([]byte, error) {
 	if s.State != client.StepClosed {
 		return s.Value, nil
 	}
-	a.failures.add(&failure{step: s.Name, kind: finalRun, isSaved: true, numEarlierCalls: len(a.branches.calls)})
-	return nil, &RunError{s.Key, string(s.Value)}
+	a.failures.add(&failure{step: s.Name, kind: finalRun, isSaved: true, numEarlierCalls: len(a.calls)})
+	return nil, &RunError{s.Key, strings.TrimSuffix(string(s.Value), finalMark), mayBePlain(&s.Step)}
 }
 
 // Save saves the value of a function that has run for the given time. It returns what is stored, which differs only if
 // the step was saved before. After NextIsNew, the call of BeginRun may be omitted.
-func (a *Attempt) Save(name string, value []byte, ran time.Duration) ([]byte, error) {
-	a.mu.Lock()
-	isRunning, finished := a.used[name], a.finished
-	a.mu.Unlock()
+func (b *Branch) Save(name string, value []byte, ran time.Duration) ([]byte, error) {
+	b.mu.Lock()
+	isRunning, finished := b.used[name], b.finished
+	b.mu.Unlock()
 	if finished {
 		return nil, errFinished
 	}
 	if !isRunning {
-		if stored, saved, err := a.AnnounceRun(name); err != nil || saved {
+		if stored, saved, err := b.AnnounceRun(name); err != nil || saved {
 			return stored, err
 		}
 	}
 	defer func() {
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		a.endRun(name, true)
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.endRun(name, true)
 	}()
-	results, err := a.change(plumbing.StepChange{Op: protocol.SaveValue, Name: name, Value: value, Duration: ran})
+	results, err := b.change(plumbing.StepChange{Op: protocol.SaveValue, Name: name, Value: value, Duration: ran})
 	if err != nil || results[0].Added {
 		return value, err
 	}
-	s, err := a.reload(name)
+	s, err := b.reload(name)
 	if err != nil {
 		return nil, err
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.resultOf(s)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.resultOf(s)
 }
 
 // FailedTry is one call of a step's function that has failed.
@@ -117,14 +120,11 @@ type FailedTry struct {
 	RunError
 	Err error // may ask for a delay, or reject or postpone the job, as a handler's error does
 	Ran time.Duration
-	// SavesFailure says that the step has tries of its own, and that its last failure is saved. Retries then replaces the
-	// job's limit, unless it is nil.
+	// SavesFailure says that the step has tries of its own, and that its last failure is saved. It is false for a plain step.
+	// Retries then replaces the job's limit, unless it is nil.
 	SavesFailure bool
 	Retries      *int
 	HadNoTime    bool // its deadline had passed before it began, so it was not a try
-
-	goroutine    string
-	wasCancelled bool
 }
 
 // ErrRetrying is matched by the outcome of an attempt in which a step with SavesFailure has failed, and has a retry left.
@@ -134,11 +134,13 @@ type retryingError struct{ error }
 
 func (e *retryingError) Unwrap() []error { return []error{e.error, ErrRetrying} }
 
-// Fail ends a step whose function has failed. Without SavesFailure, it returns nil, and a later step may save the failure.
-// Otherwise it returns a *RunError after the last try, and pauses the attempt after any other.
-func (a *Attempt) Fail(name string, try FailedTry) error {
-	f := &failure{step: name, kind: unsavedRun, err: try.Err, wasLastTry: isRejection(try.Err) || a.IsLastTry(try.Retries)}
-	stored := RunError{clip(try.Type, protocol.MaxFieldBytes), clip(try.Text, maxErrorBytes)}
+// Fail ends a step whose function has failed. It returns a *RunError after the last try, and pauses the branch after any
+// other. For a plain step it returns nil, and Proceed may save the failure.
+func (b *Branch) Fail(name string, try FailedTry) error {
+	a, jobsRetries := b.Attempt, b.retriesOrDefault(nil)
+	f := &failure{step: name, kind: unsavedRun, err: try.Err}
+	f.wasLastTry = isRejection(try.Err) || try.SavesFailure && a.IsLastTry(try.Retries) || !try.SavesFailure && a.d.IsLastAttempt()
+	stored := RunError{Type: clip(try.Type, protocol.MaxFieldBytes), Text: clip(try.Text, maxErrorBytes)}
 	f.changes = []plumbing.StepChange{{Op: protocol.NoteFailure, Name: name, Key: stored.Type, Value: []byte(stored.Text), Duration: try.Ran}}
 
 	a.mu.Lock()
@@ -147,35 +149,62 @@ func (a *Attempt) Fail(name string, try FailedTry) error {
 		return cmp.Or(a.stopped, errFinished)
 	}
 	if try.SavesFailure && (try.HadNoTime || a.ctx.Err() != nil || !IsFailure(try.Err)) { // the code must not compensate for it
-		return a.pause(fmt.Errorf("step %q: %w", name, try.Err))
+		return b.pause(fmt.Errorf("step %q: %w", name, try.Err))
 	}
-	if f.numEarlierCalls = len(a.branches.calls); a.ReportsFailures {
+	if f.numEarlierCalls = len(a.calls); a.ReportsFailures {
 		f.numEarlierCalls = noCall // until Proceed
 	}
 	switch a.failures.add(f); {
 	case !try.SavesFailure:
-		if a.canSavePlainFailure(&try) {
-			a.notePlainFailure(f, try.goroutine)
+		if a.ctx.Err() == nil {
+			f.plainSave = &f.changes[0]
 		}
 		return nil
 	case f.wasLastTry:
-		f.kind, f.err, f.changes[0].Op = finalRun, nil, protocol.SaveFailure
+		f.kind, f.err = finalRun, nil
+		f.changes[0].Op, f.changes[0].Value = protocol.SaveFailure, []byte(stored.Text+finalMark)
 		return &stored
 	}
-	f.err = &retryingError{fmt.Errorf("step %q: %w", name, try.Err)}
+	f.err = &retryingError{fmt.Errorf("step %q: %w%s", name, try.Err, a.retryHint(try.Retries))}
 	if a.stopped == nil {
+		a.jobsRetries.CompareAndSwap(nil, &jobsRetries)
 		a.d.LimitRetries(math.MaxInt)
-		a.pausing = f.err // it overrides a suspension, which would delay the retry and not count the try
 	}
-	return a.pause(f.err)
+	return b.pause(f.err)
 }
 
-// IsLastTry reports whether a failure now is the last one of a step. retries is nil if the step has those of its task.
-func (a *Attempt) IsLastTry(retries *int) bool {
-	if retries == nil {
-		return a.d.IsLastAttempt()
+// retryHint explains a retry to a program that has not asked for one, and may expect to catch the function's error.
+func (a *Attempt) retryHint(retries *int) string {
+	switch {
+	case retries != nil:
+		return ""
+	case a.waitsAtEnd:
+		return " (the job sees only the last try, as a step.FailedError)"
 	}
-	return clienthook.Of(a.d).IsLastAttemptWith(*retries)
+	return " (the job sees only the last try, as step.Failed)"
+}
+
+// defaultTries is how often a function is tried if neither its step, its task nor its group has a limit.
+const defaultTries = 25
+
+// retriesOrDefault returns the limit of a step, given the one that it states. The group's limit applies in addition.
+func (a *Attempt) retriesOrDefault(stated *int) int {
+	if stated != nil {
+		return *stated
+	}
+	retries, isLimited := clienthook.Of(a.d).RetryLimit()
+	switch kept := a.jobsRetries.Load(); { // in this order, because Fail lifts the limit after it has kept it
+	case kept != nil:
+		return *kept
+	case isLimited:
+		return retries
+	}
+	return defaultTries - 1
+}
+
+// IsLastTry reports whether a failure now is the last one of a step. retries is nil if the step states no limit.
+func (a *Attempt) IsLastTry(retries *int) bool {
+	return clienthook.Of(a.d).IsLastAttemptWith(a.retriesOrDefault(retries))
 }
 
 // Tries returns what decides whether a try of a step is its last: the job's failures that still count, and whether one
@@ -188,31 +217,6 @@ func (a *Attempt) Tries() (failures int, isAtGroupLimit bool) {
 		return 0, isAtGroupLimit
 	}
 	return a.d.Failures, isAtGroupLimit
-}
-
-// SetRetries makes client.Delivery.IsLastAttempt follow the limit of a running function.
-func (a *Attempt) SetRetries(name string, retries int) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.returned {
-		return
-	}
-	if a.ownRetries == nil {
-		a.ownRetries = map[string]int{}
-		clienthook.Of(a.d).FollowStepRetries(a.runningRetries)
-	}
-	a.ownRetries[name] = retries
-}
-
-// runningRetries returns the highest limit of the running functions, if each has one. A Delivery cannot tell which of
-// them is asking.
-func (a *Attempt) runningRetries() (highest int, ok bool) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for _, n := range a.ownRetries {
-		highest = max(highest, n)
-	}
-	return highest, a.running > 0 && len(a.ownRetries) == a.running && !a.returned
 }
 
 // AbandonRun ends a step whose function was interrupted, or whose saved value the caller has stopped waiting for. Its name
@@ -234,7 +238,6 @@ func (a *Attempt) endRun(name string, keepName bool) {
 	if a.used[name] = false; !keepName {
 		delete(a.used, name)
 	}
-	delete(a.ownRetries, name)
 	a.running--
 	a.changed.Broadcast()
 }

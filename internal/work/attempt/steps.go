@@ -15,29 +15,29 @@ import (
 // Unless a method says otherwise, its error has stopped the attempt, and the job's code should return it.
 
 // Sleep returns nil if the time d has passed since the step first began. Otherwise it suspends the job.
-func (a *Attempt) Sleep(name string, d time.Duration) error {
-	defer a.leave(name)
-	s, err := a.enter(name, protocol.StepSleep, false)
+func (b *Branch) Sleep(name string, d time.Duration) error {
+	defer b.leave(name)
+	s, err := b.enter(name, protocol.StepSleep, false)
 	if err != nil {
 		return err
 	}
-	_, err = a.await(s, plumbing.StepChange{Op: protocol.StartSleep, Name: name, Duration: d})
+	_, err = b.await(s, plumbing.StepChange{Op: protocol.StartSleep, Name: name, Duration: d})
 	return err
 }
 
 // await returns the state of a step that has ended, and otherwise suspends the job. s may be nil.
-func (a *Attempt) await(s *savedStep, changes ...plumbing.StepChange) (protocol.StepState, error) {
+func (b *Branch) await(s *savedStep, changes ...plumbing.StepChange) (protocol.StepState, error) {
 	if s != nil && s.State != client.StepOpen {
 		return protocol.StepState(s.State), nil
 	}
-	results, err := a.change(changes...)
+	results, err := b.change(changes...)
 	if err != nil {
 		return 0, err
 	}
 	if state := results[len(results)-1].State; state != protocol.StepOpen {
 		return state, nil
 	}
-	return 0, a.suspend()
+	return 0, b.suspend(changes[0].Name, changes[len(changes)-1].Op == protocol.AwaitChildren)
 }
 
 // Signal describes what a step waits for.
@@ -48,7 +48,7 @@ type Signal struct {
 }
 
 // Wait returns the value of the oldest unread signal with a name, or suspends the job until there is one.
-func (a *Attempt) Wait(name string, signal Signal) (value []byte, timedOut bool, err error) {
+func (b *Branch) Wait(name string, signal Signal) (value []byte, timedOut bool, err error) {
 	change := plumbing.StepChange{Op: protocol.AwaitSignal, Name: name, Duration: signal.Timeout}
 	if signal.Name != name {
 		change.Key = signal.Name
@@ -56,24 +56,24 @@ func (a *Attempt) Wait(name string, signal Signal) (value []byte, timedOut bool,
 	if signal.KeepOpen {
 		change.Op = protocol.AwaitSignalKeepOpen
 	}
-	defer a.leave(name)
-	s, err := a.enter(name, protocol.StepWait, false)
+	defer b.leave(name)
+	s, err := b.enter(name, protocol.StepWait, false)
 	if err != nil {
 		return nil, false, err
 	}
-	switch state, err := a.await(s, change); {
+	switch state, err := b.await(s, change); {
 	case err != nil:
 		return nil, false, err
 	case state == protocol.StepTimedOut:
-		a.mu.Lock()
-		defer a.mu.Unlock()
+		b.mu.Lock()
+		defer b.mu.Unlock()
 		f := &failure{step: name, kind: timedOutStep, signal: cmp.Or(signal.Name, name)}
-		if a.failures.add(f); s == nil {
-			delete(a.failures.answered, f.signal)
+		if b.failures.add(f); s == nil {
+			delete(b.failures.answered, f.signal)
 		}
 		return nil, true, nil
 	case s == nil || !s.HasValue:
-		if s, err = a.reload(name); err != nil {
+		if s, err = b.reload(name); err != nil {
 			return nil, false, err
 		}
 	}
@@ -81,8 +81,8 @@ func (a *Attempt) Wait(name string, signal Signal) (value []byte, timedOut bool,
 }
 
 // Send sends a child that the job does not await, unless the step has sent one before, and returns the child's id.
-func (a *Attempt) Send(name string, child Child) (client.MessageID, error) {
-	s, err := a.enter(name, protocol.StepSend, false)
+func (b *Branch) Send(name string, child Child) (client.MessageID, error) {
+	s, err := b.enter(name, protocol.StepSend, false)
 	if err != nil {
 		return client.MessageID{}, err
 	}
@@ -90,7 +90,7 @@ func (a *Attempt) Send(name string, child Child) (client.MessageID, error) {
 		return s.ID, nil
 	}
 	child.Key = ""
-	results, err := a.change(a.sending(protocol.SendChild, name, child))
+	results, err := b.change(b.sending(protocol.SendChild, name, child))
 	if err != nil {
 		return client.MessageID{}, err
 	}
@@ -134,11 +134,12 @@ func (a *Attempt) Outline() (unlisted, replayFirst []string) {
 }
 
 // Order returns the stored steps that are not open. A failure should reach the job's code only after the steps before it
-// have been replayed. hasSavedFailure reports whether one of them is a function that has failed.
-func (a *Attempt) Order() (names []string, hasSavedFailure bool) {
+// have been replayed. hasSavedFailure reports whether one of them is a function that has failed, and mayBePlain whether
+// such a failure has RunError.MayBePlain.
+func (a *Attempt) Order() (names []string, hasSavedFailure, mayBePlain bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.failures.order, a.failures.hasSavedRun
+	return a.failures.order, a.failures.hasSavedRun, a.failures.mayBePlain
 }
 
 // SentKeys returns the keys of the children that the step with a name has sent in earlier attempts, without beginning the
@@ -178,24 +179,24 @@ func (a *Attempt) sending(op protocol.StepOp, name string, c Child) plumbing.Ste
 // protocol.StepDone, StepFailed, StepClosed or, if timedOut is set, StepTimedOut.
 //
 // A failure becomes final when the job begins another step or succeeds.
-func (a *Attempt) Gather(name string, children []Child, timeout time.Duration) (ended []client.Step, timedOut bool, err error) {
-	defer a.leave(name)
-	s, err := a.enter(name, protocol.StepGather, a.ReportsFailures)
+func (b *Branch) Gather(name string, children []Child, timeout time.Duration) (ended []client.Step, timedOut bool, err error) {
+	defer b.leave(name)
+	s, err := b.enter(name, protocol.StepGather, b.ReportsFailures)
 	if err != nil {
 		return nil, false, err
 	}
 	if len(children) == 0 {
 		return nil, false, nil
 	}
-	changes, err := a.unsent(name, s, children, timeout)
+	changes, err := b.unsent(name, s, children, timeout)
 	if err != nil {
 		return nil, false, err
 	}
 	if len(changes) > 0 || s.State == client.StepOpen {
-		if _, err = a.await(nil, append(changes, plumbing.StepChange{Op: protocol.AwaitChildren, Name: name})...); err != nil {
+		if _, err = b.await(nil, append(changes, plumbing.StepChange{Op: protocol.AwaitChildren, Name: name})...); err != nil {
 			return nil, false, err
 		}
-		if s, err = a.reload(name); err != nil {
+		if s, err = b.reload(name); err != nil {
 			return nil, false, err
 		}
 	}
@@ -208,7 +209,7 @@ func (a *Attempt) Gather(name string, children []Child, timeout time.Duration) (
 		}
 		switch x := &ended[i]; x.State {
 		case client.StepOpen: // it was retried while the steps were read
-			return nil, false, a.suspend()
+			return nil, false, b.suspend(name, true)
 		case client.StepFailed:
 			x.Value = bytes.ToValidUTF8(x.Value[:min(len(x.Value), protocol.MaxFieldBytes)], nil)
 			f.changes = append(f.changes, plumbing.StepChange{Op: protocol.CloseChild, Name: name, Key: c.Key, Value: x.Value})
@@ -227,7 +228,7 @@ func (a *Attempt) Gather(name string, children []Child, timeout time.Duration) (
 		f.kind = timedOutStep
 	}
 	if slices.ContainsFunc(ended, func(x client.Step) bool { return x.State != client.StepDone }) {
-		a.addFailure(f)
+		b.addFailure(f)
 	}
 	return ended, timedOut, nil
 }
