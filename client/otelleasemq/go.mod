@@ -3,11 +3,11 @@ module github.com/leasemq/leasemq/client/otelleasemq
 go 1.27.0
 
 // In this repository the module builds with the client beside it. Whoever imports it gets at least the version below,
-// which is the oldest that has what it needs.
+// which belongs to its own release.
 replace github.com/leasemq/leasemq => ../..
 
 require (
-	github.com/leasemq/leasemq v0.0.0-20270105090908-a29c8e3ae99c
+	github.com/leasemq/leasemq v0.0.0-20270108091409-308c41a3f891
 	go.opentelemetry.io/otel v1.48.0
 	go.opentelemetry.io/otel/metric v1.48.0
 	go.opentelemetry.io/otel/sdk v1.48.0
