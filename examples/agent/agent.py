@@ -4,6 +4,7 @@ Each call of the model and of a tool is a step, so neither a crash nor three day
 """
 
 from dataclasses import dataclass
+from functools import partial
 from typing import Literal
 
 import leasemq
@@ -32,13 +33,27 @@ def ask_model(transcript: list[str]) -> Action:
     order = transcript[0].split()[-1]
     if len(transcript) == 1:
         return Action("look_up", order)
-    if transcript[-1].endswith("arrived broken"):
+    if "arrived broken" in transcript[-1]:
         return Action("refund", order)
     return Action("answer", f"About order {order}: {transcript[-1]}.")
 
 
-def look_up(order: str) -> str:
+def ask_carrier(order: str) -> str:
     return f"order {order} arrived broken"
+
+
+def ask_billing(order: str) -> str:
+    return f"order {order} is paid"
+
+
+def look_up(turn: int, order: str) -> str:
+    """Asks all services at the same time. The model also learns which of them have failed their last try."""
+    tools = {"carrier": ask_carrier, "billing": ask_billing}
+    try:
+        facts = step.parallel({name: partial(step.run, f"{name} {turn}", tool, order) for name, tool in tools.items()})
+    except step.Failed as failed:
+        facts = failed.results | {name: f"{name} is unavailable" for name in failed.failures}
+    return ", ".join(facts.values())
 
 
 def request_approval(order: str) -> None:
@@ -61,7 +76,7 @@ def refund_if_approved(order: str) -> str:
     return step.run(f"refund {order}", refund, order)
 
 
-@app.task(step_retries=5)
+@app.task(steps=True, retries=5)
 def answer(question: str) -> str:
     transcript = [question]  # a resumed job builds it again from the saved values
     for turn in range(MAX_TURNS):
@@ -69,7 +84,7 @@ def answer(question: str) -> str:
         if action.tool == "answer":
             return action.argument
         if action.tool == "look_up":
-            transcript.append(step.run(f"look up {turn}", look_up, action.argument))
+            transcript.append(look_up(turn, action.argument))
         else:
             transcript.append(refund_if_approved(action.argument))
     raise leasemq.Reject(f"the model has no answer after {MAX_TURNS} turns")

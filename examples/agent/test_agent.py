@@ -1,3 +1,4 @@
+import agent
 import pytest
 from agent import Approval, answer, app
 
@@ -24,3 +25,13 @@ def test_a_refund_needs_approval(capsys, approval, ending, refunds):
         assert job.wait() == f"About order 7: {ending}."
     printed = capsys.readouterr().out
     assert [printed.count(text) for text in ("the model reads", "be refunded?", "refunding")] == [3, 1, refunds]
+
+
+def test_the_model_learns_of_a_service_that_stays_down(monkeypatch):
+    def ask_carrier(order: str) -> str:
+        raise ConnectionError("refused")
+
+    monkeypatch.setattr(agent, "ask_carrier", ask_carrier)
+    with inline(app, raise_errors=False):
+        reply = answer.send("Please help with order 7").wait()
+    assert reply == "About order 7: order 7 is paid, carrier is unavailable."

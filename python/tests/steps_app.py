@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from pathlib import Path
 
 import leasemq
@@ -21,8 +22,6 @@ app.configure_tasks(concurrency=4, back_off="none")
 app.configure_tasks("single", concurrency=1)
 
 SHORT = 0.2
-READERS = {}
-"""An event for each job, which outlasts its attempts."""
 
 
 def events(id):
@@ -164,18 +163,6 @@ class FrozenError(Exception):
     pass
 
 
-@app.task(steps=True, retries=0)
-def tries_again_at_once() -> int:
-    def flaky() -> int:
-        if note("flaky") == 1:
-            raise FrozenError
-        return 1
-
-    with suppress(FrozenError):
-        step.run("flaky", flaky)
-    return step.run("flaky", flaky)
-
-
 @app.task(steps=True)
 def total(numbers: list[int]) -> int:
     if note("start") > 1:
@@ -313,179 +300,6 @@ def fails(name: str, times: int) -> str:
     return name
 
 
-@app.task(steps=True, retries=2)
-def releases_on_last_attempt(logs: bool) -> None:
-    try:
-        step.run("charge", fails, "charge", 3)
-    except Exception:
-        if current_job().is_last_attempt:
-            step.run("release", note, "release")
-        elif logs:
-            step.run(f"log {current_job().attempt}", note, "log")
-        raise
-    step.run("ship", note, "ship")
-
-
-class Declined(Exception):
-    def __init__(self, card: int, why: str) -> None:
-        super().__init__(f"card {card}: {why}")
-
-
-def charge(failures: int) -> None:
-    note(f"key {step.key()}")
-    if note("charge") <= failures:
-        raise Declined(7, "declined")
-
-
-@app.task(steps=True)
-def compensates_a_plain_step() -> str:
-    try:
-        step.run("charge", charge, 1)
-    except Declined as error:
-        note(f"{error}; Failed: {isinstance(error, step.Failed)}")
-        step.run("release", note, "release")
-        step.sleep("nap", SHORT)
-        return "released"
-    return "shipped"
-
-
-@app.task(steps=True)
-async def compensates_after_its_branches() -> str:
-    (error,) = await asyncio.gather(step.arun("charge", charge, 1), return_exceptions=True)
-    if isinstance(error, Declined):
-        await step.arun("release", note, "release")
-    await step.asleep("nap", SHORT)
-    return "released" if error else "shipped"
-
-
-@app.task(steps=True)
-def charges_in_a_loop() -> int:
-    for n in range(9):
-        with suppress(Declined):
-            step.run("charge", charge, 3)
-            break
-        if n:
-            step.sleep(f"back-off {n}", SHORT)
-    step.sleep("nap", SHORT)
-    return n
-
-
-@app.task(steps=True, retries=1)
-async def fails_beside_an_unrelated_branch() -> None:
-    has_failed = asyncio.Event()
-
-    async def pay() -> None:
-        try:
-            await step.arun("charge", charge, 1)
-        finally:
-            has_failed.set()
-
-    async def pack() -> None:
-        await has_failed.wait()
-        await step.arun("pack", note, "pack")
-
-    for error in filter(None, await asyncio.gather(pay(), pack(), return_exceptions=True)):
-        raise error
-
-
-@app.task(steps=True, retries=1)
-async def fails_in_a_task_that_it_awaits_later(shape: str) -> None:
-    has_failed, has_mailed = asyncio.Event(), asyncio.Event()
-
-    async def pay() -> None:
-        try:
-            await step.arun("charge", charge, 1)
-        finally:
-            has_failed.set()
-            if shape == "cleanup":
-                await has_mailed.wait()
-
-    async def nest() -> None:
-        await asyncio.gather(pay())
-
-    task = asyncio.create_task(nest() if shape == "nested" else pay())
-    await has_failed.wait()
-    await asyncio.sleep(SHORT)
-    await step.arun("mail", note, "mail")
-    has_mailed.set()
-    await task
-
-
-@app.task(steps=True, retries=1)
-async def fails_while_a_task_is_between_steps() -> None:
-    has_failed = asyncio.Event()
-
-    async def pack() -> None:
-        await has_failed.wait()
-        await step.arun("pack", note, "pack")
-
-    task = asyncio.create_task(pack())
-    try:
-        await step.arun("charge", charge, 1)
-    finally:
-        has_failed.set()
-        await task
-
-
-@app.task(steps=True)
-async def compensates_a_task_that_failed_during_a_step(shape: str) -> str:
-    has_ended, errors = asyncio.Event(), []
-
-    async def pay() -> None:
-        try:
-            await step.arun("charge", charge, 1)
-        except Declined as error:
-            errors.append(error)
-            if shape != "pool":
-                raise
-        finally:
-            has_ended.set()
-        if shape == "pool":
-            await asyncio.Event().wait()
-
-    task = asyncio.create_task(pay())
-    await step.arun("reserve", has_ended.wait)
-    await (has_ended.wait() if shape == "pool" else asyncio.gather(task, return_exceptions=True))
-    if errors:
-        release = step.arun("release", note, "release")
-        await (asyncio.gather(release) if shape == "new task" else release)
-    task.cancel()
-    if note("end") == 1:
-        raise ConnectionError("the attempt fails after its compensation")
-    return "released" if errors else "shipped"
-
-
-@app.task(steps=True, retries=1)
-def fails_in_a_thread(compensates: bool) -> str:
-    has_begun = threading.Event()
-
-    def pay() -> None:
-        has_begun.set()
-        charge(1)
-
-    with ThreadPoolExecutor() as pool:
-        paying = pool.submit(contextvars.copy_context().run, step.run, "charge", pay)
-        step.run("reserve", lambda: has_begun.wait() and time.sleep(SHORT))
-        step.run("mail", note, "mail")
-    if compensates and paying.exception():
-        step.run("release", note, "release")
-        step.sleep("nap", SHORT)
-        return "released"
-    paying.result()
-    return "shipped"
-
-
-@app.task(steps=True)
-def resumes_without_a_saved_failure() -> None:
-    if note("start") > 1:  # the first attempt stores what 0.10 did
-        try:
-            step.run("charge", charge, 9)
-        except Declined as error:
-            assert not isinstance(error, step.Failed)
-    step.sleep("one", SHORT)
-    step.sleep("two", SHORT)
-
-
 @app.task(retries=0, step_retries=1)
 def saves_a_failure() -> None:
     try:
@@ -538,83 +352,18 @@ async def function_times_out(kind: str) -> str:
 
 
 @app.task(steps=True, retries=2)
-async def fails_beside_a_paid_step(saves_failure: bool) -> list[object]:
+async def fails_beside_a_paid_step() -> list[object]:
     async def paid() -> int:
         runs = note("paid")
         await asyncio.sleep(SHORT)
         return runs
 
-    run = step.options(retries=2).arun if saves_failure else step.arun
-    return await asyncio.gather(run("flaky", fails, "flaky", 2), step.arun("paid", paid))
+    return await asyncio.gather(step.arun("flaky", fails, "flaky", 2), step.arun("paid", paid))
 
 
 async def takes(seconds: float, event: str) -> None:
     note(event)
     await asyncio.sleep(seconds)
-
-
-async def in_task_group(*branches):
-    try:
-        async with asyncio.TaskGroup() as group:
-            for branch in branches:
-                group.create_task(branch)
-    except Exception as errors:
-        raise errors.exceptions[0] from None
-
-
-async def beside(branch, own):
-    task = asyncio.create_task(branch)
-    try:
-        await own
-        await task
-    finally:
-        task.cancel()
-
-
-JOINS = {
-    "create_task": beside,
-    "gather": asyncio.gather,
-    "nested": lambda *branches: asyncio.wait_for(asyncio.gather(*map(asyncio.gather, branches)), 60),
-    "TaskGroup": in_task_group,
-    "independent": lambda *branches: asyncio.gather(*branches, return_exceptions=True),
-}
-
-
-@app.task(step_retries=0)
-async def packs_beside_a_charge(join: str, releases_in_branch: bool) -> list[str]:
-    done, has_charged = [], asyncio.Event()
-
-    async def pack() -> None:
-        await has_charged.wait()
-        await takes(SHORT, "pack")
-
-    async def charge() -> None:
-        has_charged.set()
-        raise ValueError("declined")
-
-    async def fulfil() -> None:
-        await step.arun("pack", pack)
-        done.append("pack")
-        await step.arun("ship", note, "ship")
-        done.append("ship")
-
-    async def pay() -> None:
-        await asyncio.sleep(SHORT / 4)  # a replay reaches "ship" first
-        try:
-            await step.arun("charge", charge)
-        except step.Failed:
-            if releases_in_branch:
-                await step.arun("release", takes, SHORT, "release")
-            raise
-
-    try:
-        await JOINS[join](fulfil(), pay())
-    except step.Failed:
-        note(f"undo {done}")
-        if not releases_in_branch:
-            await step.arun("release", takes, SHORT, "release")
-    await step.asleep("nap", SHORT / 4)
-    return done
 
 
 @app.task(steps=True)
@@ -634,46 +383,6 @@ async def awaits_a_branch_after_a_dead_child() -> bool:
     return await reporting
 
 
-@app.task(step_retries=0)
-async def handles_failures_as_they_come() -> int:
-    slots, shipped = asyncio.Semaphore(2), 0
-
-    async def order(n: int) -> int:
-        async with slots:
-            await step.arun(f"charge {n}", fails, f"charge {n}", n % 2)
-            return await step.arun(f"ship {n}", note, f"ship {n}")
-
-    for n, task in enumerate([asyncio.ensure_future(order(n)) for n in range(5)]):
-        try:
-            shipped += await task
-        except step.Failed:
-            await step.arun(f"log {n}", note, "log")
-    return shipped
-
-
-@app.task(step_retries=0)
-async def replays_a_slow_branch() -> list[int]:
-    done, has_begun = [], asyncio.Event()
-
-    async def pack() -> int:
-        has_begun.set()
-        return note("pack")
-
-    async def charge() -> None:
-        await has_begun.wait()
-        raise ValueError("declined")
-
-    async def fulfil() -> None:
-        await asyncio.sleep(SHORT / 10)  # a replay reaches "charge" first
-        done.append(await step.arun("pack", pack))
-
-    with suppress(step.Failed):
-        await asyncio.gather(fulfil(), step.arun("charge", charge))
-    to_undo = done.copy()
-    await step.asleep("nap", SHORT / 4)
-    return to_undo
-
-
 @app.task(step_retries=1)
 async def asks_beside_its_wait() -> None:
     async def ask() -> None:
@@ -681,124 +390,6 @@ async def asks_beside_its_wait() -> None:
         fails("ask", 1)
 
     await asyncio.gather(step.await_signal("approved", str), step.arun("ask", ask))
-
-
-@app.task(steps=True, retries=1)
-async def fails_in_a_task_group() -> None:
-    has_begun = threading.Event()
-    is_read = READERS.setdefault(current_job().id, threading.Event())
-
-    def feed() -> None:
-        has_begun.set()
-        note(f"was read: {is_read.wait(20)}")
-
-    async def afeed() -> None:
-        await asyncio.to_thread(feed)
-
-    def read() -> None:
-        has_begun.wait(20)
-        fails("read", 1)
-        is_read.set()
-
-    await in_task_group(step.arun("feed", afeed), step.arun("read", read))
-
-
-@app.task(steps=True, retries=1)
-async def fails_beside_a_thread() -> None:
-    has_begun, has_failed = threading.Event(), threading.Event()
-    is_retried = READERS.setdefault(current_job().id, threading.Event())
-
-    def charge() -> None:
-        has_begun.set()
-        if note("charge") == 1:
-            note(f"saw the failure: {has_failed.wait(20)}")
-            note(f"ran beside its retry: {is_retried.wait(1)}")
-        is_retried.set()
-
-    def mail() -> None:
-        has_begun.wait(20)
-        fails("mail", 1)
-
-    try:
-        await in_task_group(step.arun("charge", charge), step.arun("mail", mail))
-    finally:
-        has_failed.set()
-
-
-@app.task(steps=True, retries=1)
-async def fetches_pages() -> list[int]:
-    """In each attempt, a new page fails before the previous one is saved."""
-    slots, has_ended = asyncio.Semaphore(2), asyncio.Event()
-
-    async def fetch(page: int) -> int:
-        if page:
-            fails(f"page {page}", 1)
-        if page < 4:
-            await has_ended.wait()
-        has_ended.set()
-        return page
-
-    async def branch(page: int) -> int:
-        await slots.acquire()
-        value = await step.arun(f"page {page}", fetch, page)
-        slots.release()
-        return value
-
-    try:
-        return await asyncio.gather(*map(branch, range(5)))
-    finally:
-        has_ended.set()
-
-
-@app.task(steps=True, retries=0)
-async def chats_after_an_ignored_failure() -> str:
-    beginning = step.arun("profile", note, "profile"), step.arun("optional", fails, "optional", 9)
-    await asyncio.wait_for(asyncio.gather(*beginning, return_exceptions=True), 20)
-    return await step.await_signal("turn", str)
-
-
-@app.task(step_retries=1)
-def undoes_a_late_booking_after_a_blocking_step() -> str:
-    step.run("load", note, "load")
-    return asyncio.run(undoes_a_late_booking("gather"))
-
-
-@app.task(step_retries=1)
-async def undoes_a_late_booking(join: str) -> str:
-    is_booked = asyncio.Event()
-
-    async def book() -> None:
-        await asyncio.sleep(SHORT)
-        await step.arun("hotel", str, "too long to be listed" * 100)
-        is_booked.set()
-
-    async def charge() -> None:
-        await is_booked.wait()
-        raise leasemq.Reject("declined")
-
-    with suppress(step.Failed):
-        await JOINS[join](book(), step.arun("charge", charge))
-    return await step.arun("undo", fails, "undo", 1) if is_booked.is_set() else "nothing to undo"
-
-
-@app.task(step_retries=0)
-async def gathers_a_shared_task(join: str) -> str:
-    is_loaded = asyncio.Event()
-    shared = asyncio.create_task(is_loaded.wait())  # as a cache does for the first job that needs it
-
-    async def ship() -> None:
-        await shared
-        await JOINS[join](step.arun("ship", note, "ship"))
-
-    shipping = asyncio.create_task(ship())
-    with suppress(step.Failed):
-        await asyncio.gather(
-            shared, asyncio.wait_for(shared, 60), ship(), shipping, step.arun("charge", fails, "charge", 1)
-        )
-    await step.arun("release", note, "release")
-    is_loaded.set()
-    await asyncio.wait([shared, shipping])
-    return "cancelled" if shared.cancelled() else "loaded"
 
 
 @app.task(retries=0, step_retries=2)
@@ -931,6 +522,10 @@ MISTAKES = {
     "store it elsewhere": lambda: step.run("a", large),
     "its value cannot be saved": lambda: step.run("a", wrong_type),
     "would arrive with another value": lambda: step.run("a", Grows, 1),
+    "needs a dict of functions": lambda: step.parallel([nested]),
+    "the branch 'a' is an async def": lambda: step.parallel({"a": coroutine}),
+    "step.parallel is inside step": lambda: step.run("outer", lambda: step.parallel({})),
+    "'a' is used twice": lambda: step.parallel({n: lambda: step.run("a", int) for n in (1, 2)}),
     "use await step.arun": lambda: step.run("a", coroutine),
     "must come from task.message": lambda: step.call("a", leasemq.Message("x")),
     "needs a dict": lambda: step.gather("a", [square.message(1)]),
@@ -943,6 +538,8 @@ MISTAKES = {
 }
 ASYNC_MISTAKES = {
     "wait at the same time": lambda: asyncio.gather(step.asleep("a", "1h"), step.await_signal("b", int)),
+    "use await step.aparallel": lambda: step.parallel({}),
+    "at the same time: to wait": lambda: step.aparallel({name: partial(step.asleep, name, "1h") for name in "ab"}),
     "use await step.asleep": lambda: step.sleep("a", 1),
 }
 
@@ -959,36 +556,266 @@ async def makes_async_mistake(name: str) -> None:
     await ASYNC_MISTAKES[name]()
 
 
-class ApiError(Exception):
-    status = 0
-
-    def __init__(self) -> None:
-        self.status, self.id, self.response = 404, "request-1", object()
+def insert_order(code: int) -> None:
+    note("insert")
+    raise OSError(code) if code else FrozenError
 
 
-class FinalError(ValueError):
-    def __init_subclass__(cls) -> None:
-        raise TypeError("like pydantic's ValidationError, this class is final")
+@app.task(steps=True, retries=1)
+def inspects_a_failure(code: int) -> None:
+    try:
+        step.run("insert", insert_order, code)
+    except Exception as error:
+        note(repr((error, vars(error), error.__cause__, error.__context__)))
+    step.sleep("nap", SHORT)
 
 
-def throw(kind: type[Exception]) -> None:
-    raise kind
+@app.task(steps=True, retries=5)
+def logs_in_finally() -> str:
+    try:
+        return step.run("charge", fails, "charge", 1)
+    finally:
+        step.run("log", note, "log")
+
+
+@app.task(steps=True, retries=5)
+def works_beside_a_failing_thread() -> str:
+    with ThreadPoolExecutor() as pool:
+        paying = pool.submit(contextvars.copy_context().run, step.run, "charge", fails, "charge", 1)
+        paying.exception()
+        step.run("mail", note, "mail")
+    return paying.result()
 
 
 @app.task(steps=True)
-def inspects_failures(reads_response: bool) -> list:
-    seen = []
+def never_succeeds() -> None:
+    step.run("charge", fails, "charge", 1000)
+
+
+@app.task(steps=True, retries=1)
+async def awaits_a_cancelled_future() -> str:
+    async def fetch() -> str:
+        if note("fetch") == 1:
+            (shared := asyncio.Future()).cancel()
+            await shared
+        return "fetched"
+
+    return await step.arun("fetch", fetch)
+
+
+def book(item: str) -> str:
+    note(f"book {item}")
+    if item.startswith("sold-out"):
+        raise leasemq.Reject("sold out")
+    return item
+
+
+def note_outcome(failed: step.Failed) -> None:
+    note(repr((str(failed), failed.step, failed.results, {key: f.error for key, f in failed.failures.items()})))
+
+
+@app.task(steps=True, retries=3)
+def books_in_threads(items: list[str]) -> dict[str, str]:
+    def branch(item: str) -> str:
+        step.run(f"quote {item}", fails, f"quote {item}", item == "flaky")
+        return step.run(f"book {item}", book, item)
+
     try:
-        step.run("remove", os.remove, "no such file")
-    except OSError as error:
-        seen.append(error.errno)
+        return step.parallel({item: partial(branch, item) for item in items})
+    except step.Failed as failed:
+        note_outcome(failed)
+        step.parallel({item: partial(step.run, f"undo {item}", note, f"undo {item}") for item in failed.results})
+        step.sleep("nap", SHORT)
+        return {}
+
+
+@app.task(steps=True, retries=3)
+async def books_in_tasks(items: list[str]) -> dict[str, str]:
+    slot = asyncio.Semaphore(1)  # a branch that pauses must release it
+
+    async def branch(item: str) -> str:
+        async with slot:
+            await step.arun(f"quote {item}", fails, f"quote {item}", item == "flaky")
+            return await step.arun(f"book {item}", book, item)
+
     try:
-        step.run("validate", throw, FinalError)
-    except ValueError:
-        seen.append("invalid")
+        return await step.aparallel({item: partial(branch, item) for item in items})
+    except step.Failed as failed:
+        note_outcome(failed)
+        for item in failed.results:
+            await step.arun(f"undo {item}", note, f"undo {item}")
+        await step.asleep("nap", SHORT)
+        return {}
+
+
+@app.task(steps=True)
+def asks_in_another_branch(has_bug: bool) -> dict[str, object]:
+    has_paused = threading.Event()
+
+    def wait() -> str:
+        try:
+            return step.wait("approved", str)
+        finally:
+            has_paused.set()
+
+    def ask() -> int:
+        has_paused.wait(60)
+        step.run("draft", note, "draft")
+        if has_bug:
+            raise leasemq.Reject("no approver")
+        return step.run("ask", note, "ask")
+
     try:
-        step.run("get", throw, ApiError)
-    except ApiError as error:
-        seen += [error.status, error.id, reads_response and hasattr(error, "response")]
-    step.sleep("nap", SHORT)
-    return seen
+        return step.parallel({"wait": wait, "ask": ask})
+    except leasemq.Reject:
+        step.run("go on", note, "go on")
+        return {}
+
+
+@app.task(steps=True)
+def calls_in_parallel() -> dict[int, int]:
+    def branch(n: int) -> int:
+        return step.call(f"second {n}", square.message(step.call(f"first {n}", square.message(n))))
+
+    return step.parallel({n: partial(branch, n) for n in (3, 2)})
+
+
+@app.task(steps=True)
+def lets_a_branch_fail() -> None:
+    step.parallel({"hotel": partial(step.options(retries=0).run, "book", fails, "book", 1), "car": int})
+
+
+async def in_task_group(*branches):
+    try:
+        async with asyncio.TaskGroup() as group:
+            for branch in branches:
+                group.create_task(branch)
+    except* step.Failed as errors:
+        raise errors.exceptions[0] from None
+
+
+@app.task(steps=True)
+async def compensates_during_a_booking(join: str, undoes_in_task: bool) -> None:
+    """The failed branch closes its connection, while the other one starts another booking."""
+    has_failed, is_booking = asyncio.Event(), asyncio.Event()
+
+    async def pay() -> None:
+        try:
+            await step.arun("pay", book, "sold-out")
+        finally:
+            has_failed.set()
+            await is_booking.wait()
+
+    async def book_slowly() -> None:
+        is_booking.set()
+        await asyncio.sleep(SHORT)
+
+    async def travel() -> None:
+        await step.arun("flight", book, "flight")
+        await has_failed.wait()
+        await step.arun("hotel", book_slowly)
+
+    try:
+        await (asyncio.gather if join == "gather" else in_task_group)(pay(), travel())
+    except step.Failed:
+        undo = step.arun("undo", note, "undo")
+        await (asyncio.gather(undo) if undoes_in_task else undo)
+
+
+@app.task(steps=True)
+async def books_after_its_compensation() -> None:
+    is_undone = asyncio.Event()
+
+    async def travel() -> None:
+        await step.arun("flight", book, "flight")
+        await is_undone.wait()
+        await step.arun("hotel", book, "hotel")
+
+    travelling = asyncio.create_task(travel())
+    with suppress(step.Failed):
+        await asyncio.gather(step.arun("pay", book, "sold-out"), travelling)
+    await step.arun("undo", note, "undo")
+    is_undone.set()
+    await travelling
+
+
+@app.task(steps=True)
+def books_in_a_pool(lets_all_end: bool) -> None:
+    has_booked, may_go_on = threading.Event(), threading.Event()
+
+    def travel() -> None:
+        step.run("flight", book, "flight")
+        has_booked.set()
+        may_go_on.wait(60)
+        step.run("hotel", book, "hotel")
+
+    def submit(*call):
+        return pool.submit(contextvars.copy_context().run, *call)
+
+    with ThreadPoolExecutor(2) as pool:
+        travelling = submit(travel)
+        has_booked.wait(60)
+        paying = submit(step.run, "pay", book, "sold-out")
+        if lets_all_end:
+            may_go_on.set()
+            travelling.result()
+        try:
+            paying.result()
+        except step.Failed:
+            step.run("log", note, "log")
+            submit(step.run, "undo", note, "undo").result()
+        finally:
+            may_go_on.set()
+
+
+@app.task(steps=True)
+async def lets_its_own_tasks_end() -> list[str]:
+    slots = asyncio.Semaphore(2)
+
+    async def branch(item: str) -> str:
+        async with slots:
+            await step.arun(f"quote {item}", note, "quote")
+            return await step.arun(f"book {item}", book, item)
+
+    results = await asyncio.gather(*map(branch, ["sold-out", "flight", "hotel", "car"]), return_exceptions=True)
+    bookings = [result for result in results if isinstance(result, str)]
+    await asyncio.gather(*(step.arun(f"undo {item}", note, f"undo {item}") for item in bookings))
+    await step.asleep("nap", SHORT)
+    return bookings
+
+
+@app.task(steps=True)
+async def handles_a_failure_in_the_background() -> int:
+    has_failed, has_mailed = asyncio.Event(), asyncio.Event()
+
+    async def enrich() -> int:
+        with suppress(step.Failed):
+            await step.arun("optional", book, "sold-out")
+        has_failed.set()
+        await has_mailed.wait()
+        return await step.arun("enrich", note, "enrich")
+
+    enriching = asyncio.create_task(enrich())
+    await has_failed.wait()
+    await step.arun("mail", note, "mail")
+    has_mailed.set()
+    return await enriching
+
+
+@app.task(steps=True)
+async def cancels_a_charge(reaction: str) -> None:
+    async def charge() -> None:
+        if note("charge") == 1:
+            limit.reschedule(0)
+            try:
+                await asyncio.Event().wait()
+            except asyncio.CancelledError:
+                if reaction == "fails":
+                    raise OSError("cannot close the connection") from None
+                if reaction == "stops":
+                    raise
+
+    with suppress(TimeoutError):
+        async with asyncio.timeout(None) as limit:
+            await step.arun("charge", charge)
+    await step.arun("release", note, "release")

@@ -205,7 +205,7 @@ def test_the_readme_example_from_a_git_url(broker, tmp_path):
 
 def test_the_agent(broker):
     directory, env = ROOT / "examples/agent", broker.env | {"PYTHONDONTWRITEBYTECODE": "1"}
-    assert "3 passed" in run([sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider"], cwd=directory, env=env)
+    assert "4 passed" in run([sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider"], cwd=directory, env=env)
     (caller,) = code_blocks("examples/agent/README.md", "python")
     work = [sys.executable, "-m", "leasemq", "agent:app"]
     run([*work, "--until-empty"], cwd=directory, env=env)  # a signal needs the group

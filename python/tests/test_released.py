@@ -21,6 +21,23 @@ TESTS_OF_CHANGED_BEHAVIOR = [
     "test_outbox.py::test_relay_sends_what_a_direct_send_would",
     "test_outcomes.py::test_handlers_and_batches",
     "test_results.py::test_a_batch_has_a_result_for_each_job",
+    "test_steps.py::test_a_step_whose_function_raises_can_be_called_again",
+    "test_steps.py::test_steps_after_a_failure_give_the_job_no_new_retries",
+    "test_steps.py::test_a_compensated_plain_step_never_runs_again_and_the_same_except_catches_its_replay",
+    "test_steps.py::test_a_loop_can_call_a_failed_step_again_with_the_same_key",
+    "test_steps.py::test_neither_an_unrelated_branch_nor_a_replayed_step_saves_a_failure",
+    "test_steps.py::test_a_task_that_failed_during_a_step_never_runs_after_its_compensation",
+    "test_steps.py::test_the_failure_of_a_thread_is_retried_unless_it_is_compensated",
+    "test_steps.py::test_a_replayed_failure_has_its_original_attributes_or_refuses_them",
+    "test_steps.py::test_only_the_first_failure_of_a_replay_waits_for_missing_steps",
+    "test_steps.py::TestBranches",
+    "test_steps_api.py::test_inline_warns_of_a_step_that_follows_a_cancelled_one",
+    "test_steps_recovery.py::test_a_saved_step_does_not_run_again_after_its_replay_was_cancelled",
+    "test_values.py::test_a_harmless_change_is_delivered",
+    "test_values.py::test_a_key_that_only_a_later_member_of_a_union_has_is_not_dropped",
+    "test_values.py::test_a_stored_dict_still_shows_a_rename_and_a_result_keeps_its_other_keys",
+    "test_values.py::test_an_error_names_the_field_that_would_change",
+    "test_values.py::test_pydantic_converts_what_keeps_its_meaning",
 ]
 """The tests of the release that this package fails on purpose."""
 

@@ -15,7 +15,9 @@ from leasemq.testing import Broker, inline
 @pytest.fixture(scope="module")
 def recipes(tmp_path_factory):
     source = "\n".join(code_blocks("docs/reference/step-recipes.md", "python"))
-    source += code_blocks("docs/steps.md", "python")[2]  # parallel branches
+    source += code_blocks("docs/steps.md", "python")[2]  # step.parallel
+    (with_gather,) = code_blocks("docs/reference/step-branches.md", "python")
+    source += with_gather.replace("app = leasemq.App()", "").replace("def trip(", "def trip_in_tasks(")
     for old, new in {'"1d"': '"1ms"', '"1m"': "0", "+ 100": "+ 3", ">= 120": ">= 4"}.items():
         source = source.replace(old, new)
     directory = tmp_path_factory.mktemp("recipes")
@@ -74,8 +76,9 @@ def test_the_first_offer_wins(world, recipes):
     assert world.finish(recipes.buy.send(["a", "b"])) in ("a", "b")
 
 
-def test_a_compensation_follows_all_branches(world, recipes):
-    job = recipes.trip.send(["flight", "suite", "car"])
+@pytest.mark.parametrize("task", ["trip", "trip_in_tasks"])
+def test_a_compensation_follows_all_branches(world, recipes, task):
+    job = getattr(recipes, task).send(["flight", "suite", "car"])
     assert "sold out" in world.death(job).error
     assert [step.name for step in job.steps()][3:] == ["undo booked flight", "undo booked car"]
 

@@ -1,7 +1,6 @@
 """The guarantees of steps that involve no crash. Each test runs against testing.inline and against a real broker."""
 
 import asyncio
-import errno
 import os
 import subprocess
 import sys
@@ -14,11 +13,7 @@ from conftest import PATIENCE, wait_for
 from steps_app import Approval, app, events
 
 import leasemq
-from leasemq import step
 from leasemq.testing import Broker, inline
-
-needs_task_group = pytest.mark.skipif(sys.version_info < (3, 11), reason="asyncio.TaskGroup needs Python 3.11")
-CANCELLING_JOINS = ["gather", "nested", pytest.param("TaskGroup", marks=needs_task_group)]
 
 
 class World:
@@ -49,6 +44,8 @@ def world(request, tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("STEPS_EVENTS", str(tmp_path_factory.mktemp("events")))
         if request.param == "inline":
+            # If another test has set Django up, the branches of parallel would run one after another.
+            patch.setattr("leasemq._worker.djangohooks.is_set_up", lambda: False)
             with inline(app, raise_errors=False) as queue:
                 yield World(queue)
             return
@@ -95,10 +92,6 @@ def test_retries_apply_to_each_step(world):
     seen = events(job.id)
     assert [seen[name] for name in ("a", "b", "c")] == [2, 2, 2]
     assert [seen[name] for name in ("b last=False", "c last=False", "c last=True")] == [1, 1, 1]
-
-
-def test_a_step_whose_function_raises_can_be_called_again(world):
-    assert world.finish(tasks.tries_again_at_once.send()) == 1
 
 
 @pytest.mark.parametrize("numbers", [[], [3], list(range(30))], ids=len)
@@ -226,58 +219,6 @@ def test_a_signal_of_another_type_fails_the_step(world):
     assert "the signal does not fit its type" in world.death(job).error
 
 
-@pytest.mark.parametrize("logs", [False, True])
-def test_steps_after_a_failure_give_the_job_no_new_retries(world, logs):
-    job = tasks.releases_on_last_attempt.send(logs)
-    assert " followed: resume the job with dlq retry --from-step" in world.death(job).error
-    assert [events(job.id)[name] for name in ("charge", "ship")] == [1 if logs else 3, 0]
-
-
-def test_a_compensated_plain_step_never_runs_again_and_the_same_except_catches_its_replay(world):
-    for task in tasks.compensates_after_its_branches, tasks.compensates_a_plain_step:
-        assert world.finish(job := task.send()) == "released"
-        assert [events(job.id)[name] for name in ("charge", "release")] == [1, 1]
-    assert [events(job.id)[f"card 7: declined; Failed: {is_replay}"] for is_replay in (False, True)] == [1, 1]
-
-
-def test_a_loop_can_call_a_failed_step_again_with_the_same_key(world):
-    assert world.finish(job := tasks.charges_in_a_loop.send()) == 3
-    assert [count for event, count in events(job.id).items() if event.startswith("key")] == [4]
-
-
-@pytest.mark.filterwarnings("ignore:.*not saved")
-@pytest.mark.parametrize(
-    "task",
-    [
-        tasks.fails_beside_an_unrelated_branch,
-        tasks.fails_while_a_task_is_between_steps,
-        tasks.resumes_without_a_saved_failure,
-    ],
-)
-def test_neither_an_unrelated_branch_nor_a_replayed_step_saves_a_failure(world, task):
-    world.finish(job := task.send())
-    assert events(job.id)["charge"] == 2
-
-
-@pytest.mark.filterwarnings("ignore:.*not saved")
-@pytest.mark.parametrize("shape", ["plain", "nested", "cleanup"])
-def test_a_failure_that_the_job_has_not_awaited_keeps_its_retry(world, shape):
-    world.finish(job := tasks.fails_in_a_task_that_it_awaits_later.send(shape))
-    assert [events(job.id)[name] for name in ("charge", "mail")] == [2, 1]
-
-
-@pytest.mark.parametrize("shape", ["plain", "new task", "pool"])
-def test_a_task_that_failed_during_a_step_never_runs_after_its_compensation(world, shape):
-    assert world.finish(job := tasks.compensates_a_task_that_failed_during_a_step.send(shape)) == "released"
-    assert [events(job.id)[name] for name in ("charge", "release")] == [1, 1]
-
-
-@pytest.mark.parametrize(("compensates", "result", "charges"), [(False, "shipped", 2), (True, "released", 1)])
-def test_the_failure_of_a_thread_is_retried_unless_it_is_compensated(world, compensates, result, charges):
-    assert world.finish(job := tasks.fails_in_a_thread.send(compensates)) == result
-    assert events(job.id)["charge"] == charges
-
-
 def test_only_the_last_try_raises_and_every_replay_raises_the_same(world):
     job = tasks.saves_a_failure.send()
     assert "--from-step" in world.death(job).error
@@ -297,68 +238,101 @@ def test_a_timeout_limits_each_try(world, kind):
     assert events(job.id)["start"] == (3 if kind == "def" else 2)  # a def stops its job after the last try too
 
 
-@pytest.mark.parametrize("saves_failure", [False, True])
-def test_a_failing_step_does_not_repeat_its_sibling(world, saves_failure):
-    job = tasks.fails_beside_a_paid_step.send(saves_failure)
+@pytest.mark.parametrize("code", [1062, 0], ids=["with arguments", "frozen"])
+def test_a_replay_sees_the_same_failure_as_the_first_run(world, code):
+    world.finish(job := tasks.inspects_a_failure.send(code))
+    seen = events(job.id)
+    assert seen["insert"] == 2
+    assert [(event[:8], count) for event, count in seen.items() if event.startswith("(")] == [("(Failed(", 2)]
+
+
+@pytest.mark.parametrize("task", [tasks.logs_in_finally, tasks.works_beside_a_failing_thread])
+def test_an_unrelated_step_takes_no_retry_away(world, task):
+    assert world.finish(job := task.send()) == "charge"
+    assert events(job.id)["charge"] == 2
+
+
+def test_a_step_has_25_tries_by_default_and_its_job_shows_the_last_traceback(world):
+    error = world.death(job := tasks.never_succeeds.send())
+    assert events(job.id)["charge"] == 25
+    assert "in fails" in error.traceback
+
+
+def test_a_cancellation_that_the_job_has_not_asked_for_is_a_failed_try(world):
+    assert world.finish(tasks.awaits_a_cancelled_future.send()) == "fetched"
+
+
+def test_a_failing_step_does_not_repeat_its_sibling(world):
+    job = tasks.fails_beside_a_paid_step.send()
     assert world.finish(job) == ["flaky", 1]
     assert events(job.id)["paid"] == 1
 
 
-class TestBranches:
-    """CI runs these tests on the newest Python too, because they depend on the internals of asyncio."""
+class TestParallel:
+    both_forms = pytest.mark.parametrize("task", [tasks.books_in_threads, tasks.books_in_tasks])
 
-    @pytest.mark.parametrize("join", [*CANCELLING_JOINS, "create_task"])
-    def test_a_sibling_does_not_ship_after_the_release_in_any_replay(self, world, join):
-        for job in [tasks.packs_beside_a_charge.send(join, in_branch) for in_branch in (False, True)]:
-            assert world.finish(job) == ["pack"]
-            assert [events(job.id)[name] for name in ("pack", "release", "ship", "undo []")] == [1, 1, 0, 0]
+    @both_forms
+    @pytest.mark.parametrize("items", [[], ["hotel", "flaky", "car"]], ids=len)
+    def test_it_returns_the_values_in_the_order_of_the_branches(self, world, task, items):
+        assert list(world.finish(job := task.send(items)).items()) == [(item, item) for item in items]
+        assert [events(job.id)[f"book {item}"] for item in items] == [1] * len(items)
 
-    def test_branches_that_the_job_still_awaits_go_on_after_a_failure(self, world):
-        assert world.finish(tasks.packs_beside_a_charge.send("independent", False)) == ["pack", "ship"]
-        assert world.finish(tasks.handles_failures_as_they_come.send()) == 3
+    @both_forms
+    def test_all_branches_end_before_one_failure_that_each_replay_repeats(self, world, task):
+        world.finish(job := task.send(["sold-out suite", "flaky", "sold-out room", "car"]))
+        seen = events(job.id)
+        text = "2 branches have failed: branch 'sold-out room': step 'book sold-out room' has failed: Reject: sold out"
+        errors = {"sold-out room": "sold out", "sold-out suite": "sold out"}
+        assert seen[repr((text, "book sold-out room", {"flaky": "flaky", "car": "car"}, errors))] == 2
+        assert [seen[name] for name in ("undo flaky", "undo car", "book sold-out room")] == [1, 1, 1]
 
-    def test_gather_cancels_no_branch_of_a_task_that_saves_no_failures(self, world):
+    def test_a_suspension_stops_only_its_own_branch(self, world):
+        world.reach(job := tasks.asks_in_another_branch.send(False), "suspended", "approved")
+        assert events(job.id)["ask"] == 1
+        job.signal("approved", "ann")
+        assert world.finish(job) == {"wait": "ann", "ask": 1}
+
+    def test_an_error_of_a_branch_overrides_a_suspension_and_cannot_be_caught_then(self, world):
+        assert "no approver" in world.death(job := tasks.asks_in_another_branch.send(True)).error
+        assert not events(job.id)["go on"]
+
+    def test_branches_call_children(self, world):
+        assert world.finish(tasks.calls_in_parallel.send()) == {3: 81, 2: 16}
+
+    def test_an_uncaught_failure_names_its_branch_and_shows_its_traceback(self, world):
+        error = world.death(tasks.lets_a_branch_fail.send())
+        assert "branch 'hotel': step 'book' has failed: ValueError" in error.error
+        assert "--from-step" not in error.error
+        assert "in fails" in error.traceback
+
+
+class TestOwnTasksAndThreads:
+    @pytest.mark.parametrize("join", ["gather", "TaskGroup"])
+    @pytest.mark.parametrize("undoes_in_task", [False, True])
+    def test_no_compensation_begins_beside_a_booking(self, world, join, undoes_in_task):
+        error = world.death(job := tasks.compensates_during_a_booking.send(join, undoes_in_task)).error
+        assert "step 'undo' cannot begin" in error and "use step.parallel" in error
+        assert not events(job.id)["undo"]
+
+    def test_no_booking_follows_the_compensation(self, world):
+        for job in tasks.books_after_its_compensation.send(), tasks.books_in_a_pool.send(False):
+            assert "step 'hotel' cannot begin, because the job compensates" in world.death(job).error
+            assert (events(job.id)["undo"], events(job.id)["book hotel"]) == (1, 0)
+
+    @pytest.mark.parametrize("reaction", ["stops", "fails", "returns"])
+    def test_no_step_follows_a_cancelled_one(self, world, reaction):
+        error = world.death(job := tasks.cancels_a_charge.send(reaction)).error
+        assert "the job has cancelled step 'charge'" in error and "the step's timeout" in error
+        assert (events(job.id)["charge"], events(job.id)["release"]) == (1, 0)
+
+    def test_a_job_may_compensate_when_all_of_them_have_ended(self, world):
+        assert world.finish(tasks.lets_its_own_tasks_end.send()) == ["flight", "hotel", "car"]
+        world.finish(job := tasks.books_in_a_pool.send(True))
+        assert (events(job.id)["undo"], events(job.id)["book hotel"]) == (1, 1)
+
+    def test_they_go_on_after_a_failure_for_which_the_job_does_not_compensate(self, world):
+        assert world.finish(tasks.handles_a_failure_in_the_background.send()) == 1
         assert world.finish(tasks.awaits_a_branch_after_a_dead_child.send())
-
-    @needs_task_group
-    def test_an_unsaved_failure_in_a_task_group_cancels_its_sibling_at_once(self, world, monkeypatch):
-        # If another test has set Django up, the job's blocking functions would share one thread.
-        monkeypatch.setattr("leasemq._worker.djangohooks.to_thread", asyncio.to_thread)
-        world.finish(job := tasks.fails_in_a_task_group.send())
-        assert not events(job.id)["was read: False"]
-
-    @needs_task_group
-    def test_a_cancelled_def_ends_before_its_retry_begins(self, world, monkeypatch):
-        monkeypatch.setattr("leasemq._worker.djangohooks.to_thread", asyncio.to_thread)
-        world.finish(job := tasks.fails_beside_a_thread.send())
-        assert {"saw the failure: True", "ran beside its retry: False"} <= events(job.id).keys()
-
-    def test_a_fan_out_finishes_if_each_page_fails_at_most_once(self, world):
-        assert world.finish(tasks.fetches_pages.send()) == [0, 1, 2, 3, 4]
-
-    @pytest.mark.filterwarnings("ignore:.*not saved")
-    def test_an_answered_wait_delays_no_replay(self, world, monkeypatch):
-        if not world.queue:
-            pytest.skip("the tests of Go cover leasemq work, with a fake clock")
-        monkeypatch.setattr("leasemq._worker.branches._REPLAY_PATIENCE_SECONDS", 3600)
-        world.reach(job := tasks.chats_after_an_ignored_failure.send(), "suspended", "turn")
-        job.signal("turn", "bye")
-        assert world.finish(job) == "bye"
-
-    @pytest.mark.parametrize("join", ["gather", "create_task"])
-    def test_a_failure_waits_for_the_replay_of_what_its_compensation_must_undo(self, world, join):
-        assert world.finish(tasks.undoes_a_late_booking.send(join)) == "undo"
-
-    def test_a_failure_waits_for_that_replay_after_a_blocking_step_too(self, world):
-        assert world.finish(tasks.undoes_a_late_booking_after_a_blocking_step.send()) == "undo"
-
-    @pytest.mark.parametrize("join", CANCELLING_JOINS)
-    def test_gather_spares_a_shared_task_but_its_waiters_start_no_step(self, world, join):
-        assert world.finish(job := tasks.gathers_a_shared_task.send(join)) == "loaded"
-        assert not events(job.id)["ship"]
-
-    def test_a_replayed_failure_waits_for_the_replay_of_its_sibling(self, world):
-        assert world.finish(tasks.replays_a_slow_branch.send()) == [1]
 
     def test_an_open_wait_does_not_delay_the_retry_of_its_sibling(self, world):
         world.reach(job := tasks.asks_beside_its_wait.send(), "suspended", "approved")
@@ -369,34 +343,6 @@ class TestBranches:
         assert world.finish(job := tasks.times_out_beside_paid_steps.send()) == "slow"
         assert events(job.id)["paid"] == 2
         assert {"first 1", "first 2"} <= {step.name for step in job.steps() if step.state == "done"}
-
-
-def test_only_the_first_failure_of_a_replay_waits_for_missing_steps(monkeypatch):
-    app, removed = leasemq.App(), set()
-
-    def refuse() -> None:
-        raise ValueError("refused")
-
-    @app.task(name="uploads", step_retries=0)
-    async def uploads() -> str:
-        other_branch = asyncio.create_task(asyncio.Event().wait())
-        try:
-            for page, patience_seconds in enumerate([0, 3600]):
-                monkeypatch.setattr("leasemq._worker.branches._REPLAY_PATIENCE_SECONDS", patience_seconds)
-                await asyncio.sleep(0)
-                if page not in removed:
-                    removed.add(await step.arun(f"removed {page}", int, page))
-                with pytest.raises(step.Failed):
-                    await asyncio.wait_for(step.arun(f"upload {page}", refuse), 5)
-        finally:
-            other_branch.cancel()
-        return await step.await_signal("turn", str)
-
-    with inline(app) as queue:
-        job = uploads.send()
-        queue.drain()
-        job.signal("turn", "bye")
-        assert job.wait() == "bye"
 
 
 def test_is_last_attempt_follows_the_retries_of_a_running_step(world):
@@ -491,8 +437,3 @@ def test_keys_are_stable_and_distinct(world):
     assert [event for event in events(job.id) if event[8:9] == "-"] == keys[:1]
     of_child = leasemq._steps.key_of(job.id, {}, "tasks", "children", "0")  # leasemq work computes this one
     assert keys[3] == leasemq._steps.key_of(of_child, {}, "tasks", "")
-
-
-def test_a_replayed_failure_has_its_original_attributes_or_refuses_them(world):
-    assert world.finish(tasks.inspects_failures.send(False)) == [errno.ENOENT, "invalid", 404, "request-1", False]
-    assert "lacks the attribute 'response'" in world.death(tasks.inspects_failures.send(True)).error

@@ -45,7 +45,10 @@ def test_outside_a_job_run_calls_its_function_and_the_other_steps_raise():
         direct(True)
     assert isinstance(step.run("id", uuid.uuid4), uuid.UUID)
     with pytest.raises(step.Failed, match="ZeroDivisionError"):
-        step.options(retries=1).run("divide", divmod, 1, 0)
+        step.run("divide", divmod, 1, 0)
+    with pytest.raises(step.Failed, match="branch 'b'") as raised:
+        step.parallel({"a": int, "b": lambda: step.run("divide", divmod, 1, 0)})
+    assert raised.value.results == {"a": 0}
     with pytest.raises(TypeError, match="a batch handler cannot have steps"):
         app.batch_handler("t", group="g", size=2, steps=True)
 
@@ -130,17 +133,33 @@ def test_an_async_test_runs_steps_and_a_signal_drains_an_eager_queue():
     assert asyncio.run(test()) == ("done", 7)
 
 
-def test_inline_warns_of_a_step_that_follows_a_cancelled_one():
+def test_inline_raises_the_error_of_a_step_unless_its_tries_are_stated():
     app = leasemq.App()
 
-    @app.task(steps=True)
-    async def job() -> None:
-        with contextlib.suppress(asyncio.TimeoutError):
-            await asyncio.wait_for(step.arun("slow", asyncio.Event().wait), 0.05)
-        await step.arun("next", int)
+    @app.task(steps=True, retries=1)
+    def job(has_options: bool) -> str:
+        with contextlib.suppress(step.Failed):
+            (step.options(retries=1) if has_options else step).run("divide", divmod, 1, 0)
+        return "handled"
 
-    with inline(app), pytest.warns(RuntimeWarning, match="'next' follows 'slow'; use step.options"):
+    with inline(app):
+        assert job.send(True).wait() == "handled"
+        with pytest.raises(ZeroDivisionError, match=r"only the last try of this step, as step\.Failed"):
+            job.send(False).wait()
+
+
+def test_a_step_has_25_tries_if_nothing_limits_them():
+    app, tries = leasemq.App(), []
+    app.configure_tasks(max_failures=-1)
+
+    def charge() -> None:
+        tries.append(leasemq.current_job().is_last_attempt)
+        raise ValueError("declined")
+
+    job = app.task(name="job", steps=True)(lambda: step.run("charge", charge))
+    with inline(app, raise_errors=False), pytest.raises(leasemq.NotDone, match="declined"):
         job.send().wait()
+    assert tries == [False] * 24 + [True]
 
 
 @pytest.mark.parametrize(
@@ -203,6 +222,9 @@ TYPED = """
         assert_type(checkout.job("id").signal("a", 1), bool)
         assert_type(step.options(retries=3).run("a", reserve, order), list[str])
         assert_type(await step.options(timeout="1m").arun("a", fetch, "url"), bytes)
+        assert_type(step.parallel({order: lambda: step.run("a", reserve, order)}), dict[int, list[str]])
+        assert_type(await step.aparallel({order: lambda: step.arun("a", fetch, "url")}), dict[int, bytes])
+        step.parallel({order: step.run("a", reserve, order)})  # wrong
         step.options(retries=3).run("a", reserve, "7")  # wrong
         step.wait("a", int | str)
         step.run("a", reserve, "7")  # wrong

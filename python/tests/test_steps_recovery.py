@@ -78,30 +78,6 @@ def test_a_resumption_replays_sleeps_calls_and_small_values_without_a_line_for_e
     assert ops in ("list_saved begin begin wait proceed save", "list_saved begin wait proceed save")
 
 
-def test_a_saved_step_does_not_run_again_after_its_replay_was_cancelled(project, sender):
-    source = """
-    def text(name: str) -> str:
-        note(name)
-        return "x" * 2000  # too large for list_saved
-
-    @app.task(steps=True)
-    async def job() -> int:
-        if once("failed"):
-            await step.arun("saved", text, "saved")
-            raise RuntimeError
-        replay = asyncio.ensure_future(step.arun("saved", text, "saved"))
-        await asyncio.sleep(0)
-        replay.cancel()  # as asyncio.wait_for does when the broker is slow
-        await asyncio.wait([replay])
-        await step.arun("new", text, "new")
-        return len(await (step.arun("saved", text, "saved") if replay.cancelled() else replay))
-    """
-    project.write(PRELUDE + source)
-    job = send(sender)
-    assert project.drain() == ["saved", "new"]
-    assert sender.wait(job, timeout=PATIENCE).json() == 2000
-
-
 def test_no_child_is_sent_twice_if_the_worker_is_killed_while_it_sends(project, sender):
     source = """
     @app.task

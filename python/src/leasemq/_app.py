@@ -195,7 +195,7 @@ class _TaskDecorators:
         broker, so they apply to every sender. A task with neither follows App.configure_tasks, or else its topic.
 
         With ``steps=True``, the function can use leasemq.step. Keep the option until the task's last job has ended.
-        ``step_retries`` implies it, and gives every step.run the effect of ``step.options(retries=step_retries)``.
+        ``step_retries`` implies it, and replaces ``retries`` as the number of retries of each step.run.
         """
 
         def register(function: Callable[..., object]) -> Task[Any, Any] | AsyncTask[Any, Any]:

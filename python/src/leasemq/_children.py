@@ -29,7 +29,8 @@ class Failed(Reject):
     ``step`` is the step's name, and ``error`` is the reason. For a function, ``error_type`` is the name of its
     exception's class. For a child, ``id`` is its id, and ``state`` is how it has ended, such as "dead" or "cancelled",
     or "done" if it lacks its result. If gather raises it, these describe one child that has failed, ``failures`` has a
-    Failed for each such key, and ``results`` has the results of the other children.
+    Failed for each such key, and ``results`` has the results of the other children. The same holds for the branches
+    of parallel.
     """
 
     def __init__(
@@ -90,6 +91,7 @@ def send(steps: Steps, op: str, name: str, children: Mapping[str, TaskMessage[An
         if op != "gather" or listed.get("stopped") != "suspended":
             steps.accept(listed)
         sent = set(listed.get("child_keys", ()))
+    steps.check_not_cancelled(name)
     batches: dict[tuple[Sender, str], list[str]] = {}
     for key, child in children.items():
         if key not in sent:
@@ -202,10 +204,9 @@ def outcome_of(steps: Steps, name: str, key: str, child: TaskMessage[Any], ended
             if ended.get("data") or ended.get("data_base64"):
                 why = f"the result of the job {id} of step {name!r} does not fit {task}: {error}"
                 raise steps.decline(why) from None
-        steps.note_misfit(name, "gather")  # no deployment can supply the result
+        steps.tell("misfit", name=name, kind="gather")  # no deployment can supply the result
         reason = "it has no result, because it raised Duplicate without one or returned None"
         return Failed(f"{what} is done, but {reason}", name, id, "done", reason)
-    steps.note_failure(name)
     state, reason = ended.get("ending", "ended"), ended.get("error", "")
     why = f": {reason}" if reason else ""
     if ended["state"] == "timed_out":

@@ -75,7 +75,7 @@ class Job:
     is_last_attempt: bool = False
     """The job is dead if this attempt fails, because of the task's retries or the group's limit on failures.
 
-    Within the function of a step that has its own retries, it says whether this is the last try of that step.
+    Within the function of a step, it says whether this is the last try of that step.
     """
     token: int = 1
     """The fencing token, which grows with every delivery of the message."""
@@ -219,14 +219,14 @@ def _in_event_loop() -> bool:
 
 
 step_retries: ContextVar[tuple[Job | None, int | None]] = ContextVar("leasemq_step_retries", default=(None, None))
-"""The job and the own retries of the step whose function is running."""
+"""The job and the stated retries of the step whose function is running."""
 
 _last_attempt_slot = vars(Job)["is_last_attempt"]
 
 
 def _is_last_attempt(job: Job) -> bool:
     of_job, retries = step_retries.get()
-    if of_job is job and retries is not None and (steps := job._link.steps):
+    if of_job is job and (steps := job._link.steps):
         return steps.is_last_try(retries)
     return bool(_last_attempt_slot.__get__(job))
 

@@ -8,23 +8,21 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import itertools
-import math
 import queue
-import sys
 import threading
-import time
 import uuid
 from collections import deque
 from collections.abc import Callable, Generator, Iterator, Mapping
 from concurrent.futures import Future
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextvars import ContextVar
 from functools import partial
+from itertools import islice
 from typing import Any, Protocol
 
+from ._branches import Branch, OwnBranches, causes_of, current_task
 from ._busysteps import BusySteps
-from ._errors import Duplicate, Error, Reject
-from ._handled import PlainFailures
+from ._errors import Duplicate, Error, Postpone, Reject, Retry
 
 type Line = dict[str, Any]
 type OnReply = Callable[[Line], None]
@@ -32,7 +30,7 @@ type Exchange[T] = Generator[Callable[[OnReply], None] | None, Any, T]
 """The work of a step, which its blocking and asynchronous forms share.
 
 To get a reply, it yields a function that writes the request. It yields None to let the other tasks of an event loop
-run.
+run, and then gets that loop, or None in the blocking form.
 """
 
 PARENT, STEP_KEY = "leasemq-parent", "leasemq-step-key"  # the properties of a child
@@ -40,7 +38,7 @@ MAX_NAME_BYTES = 255
 MAX_VALUE_BYTES = 256 << 10
 TIMEOUT_TYPE = "timeout"  # the error_type of a function that has exceeded its timeout
 _AFTER_RETURN = "a step was called after its job had returned; wait for the threads and tasks that it starts"
-_IDLE_POLL_SECONDS, _REPORT_WAIT_SECONDS = 0.02, 1
+_PAUSING_OPS = ("begin", "fail", "sleep", "wait", "gather")
 _MAX_KEPT_ERRORS = 32  # their tracebacks keep the variables of their functions
 
 
@@ -77,6 +75,10 @@ _STOPS: dict[str, type[BaseException]] = {
 }
 
 
+running_branch: ContextVar[tuple[Steps | None, Branch | None]] = ContextVar("leasemq_branch", default=(None, None))
+"""The branch of step.parallel in which the caller runs, and the steps of its job."""
+
+
 class StepChannel(Protocol):
     def request_step(self, line: Line, on_reply: OnReply | None, parts: list[bytes]) -> None:
         """Writes a step line. Each of ``parts`` is a JSON array of children. Without on_reply, there is no reply."""
@@ -92,84 +94,63 @@ class Steps:
     def __init__(self, channel: StepChannel, line: Line, job: _Job, retries: int | None) -> None:
         self._channel, self._number = channel, line["job"]
         self.retries = retries  # the task's step_retries
-        self.broker_has_recovery: bool = line.get("step_recovery", False)
-        self._saves_handled: bool = line.get("saves_handled", False)
         self._failures: int = line.get("failures", 0)  # those since the job's last new step
         self._is_at_group_limit: bool = line.get("at_group_limit", False)
+        self._is_last_default_try: bool = line.get("last_try") or job.is_last_attempt
         self.rewinds = 0
-        self.root: asyncio.Task[Any] | None = None  # runs the job's own function
-        self.has_saved_failure = False  # an earlier attempt has stored the failure of a function
-        self.order: list[str] = []  # of the stored steps that are not open
+        self.root = Branch()  # its stop is that of the attempt
         self.busy = BusySteps()
-        self.plain = PlainFailures()
-        self.branches: dict[asyncio.AbstractEventLoop, Any] = {}  # of _worker.branches, which is a later layer
-        self.unreached: set[str] = set()  # the stored steps to replay before a parallel branch starts a new one
-        self._unlisted: set[str] = set()  # the stored steps that need a line
-        self._unaware: set[str] = set()  # the delayed steps that the job's code has called before it saw a failure
+        self.own = OwnBranches()
         self._timed: set[str] = set()  # the functions whose time leasemq work keeps
         self.failed_tries: dict[str, BaseException] = {}  # the errors of the steps that may have a retry left
-        self._moments = itertools.count()  # orders the beginnings of steps and their failures
-        self._first_saved_began = math.inf  # the earliest beginning of a step that this attempt has saved
-        self._failed: dict[str, int] = {}  # the steps whose failure the job's code has seen, and at which moment
-        self._unhandled: set[str] = set()  # those of them that no step has followed
-        # The exceptions of plain run steps, each with its step and with whether that was the last try.
-        self._unsaved_errors: deque[tuple[BaseException, str, bool]] = deque(maxlen=_MAX_KEPT_ERRORS)
+        self._last_tries: deque[tuple[str, BaseException]] = deque(maxlen=_MAX_KEPT_ERRORS)
+        self.unplanned_error: BaseException | None = None  # of a step without stated tries; testing.inline raises it
+        self._failed: set[str] = set()  # the steps whose failure the job's code has got
         self._job: _Job | None = job  # None once the job has its outcome
         self._next_is_new: bool = line.get("next_is_new", False)
-        self._names: dict[str, int] = {}  # the moment at which each step began
+        self._names: dict[str, object] = {}  # the steps that have begun
         self._abandoned: set[str] = set()  # such a step may be saved, if its replay was cancelled
-        self._waiting: dict[str, bool] = {}  # the steps that may suspend the job, and whether they await children
+        # The steps that may suspend the job, and whether they await children. That is None in step.parallel.
+        self._waiting: dict[str, bool | None] = {}
         self._unannounced: set[str] = set()  # the running steps whose begin line was omitted
         self._writing = threading.RLock()  # guards that set until the line that depends on it is written
-        self._stop: tuple[type[BaseException], str] | None = None
         self._has_listed = self._next_is_new
-        self._listing: Future[None] | None = None
         self._saved: dict[str, Line] | None = {} if self._next_is_new else None  # the reply to list_saved
+        self._stored: set[str] = set()  # the names of all stored steps
+        self._after_old_failure: list[str] = []  # the steps that 0.11 has stored after a failure
+
+    @property
+    def branch(self) -> Branch:
+        """The branch of the caller."""
+        of_steps, branch = running_branch.get()
+        return branch if branch and of_steps is self else self.root
 
     def replay(self, name: str, kind: str) -> Line | None:
         """Returns the entry of a step that is done, if the step needs no line.
 
         The first call asks for the entries. It does not wait for them, because concurrent steps could overtake it.
         """
-        self.list_saved()
+        self._list_saved()
         entry = self._saved.get(name) if self._saved else None
         return entry if entry and entry["kind"] == kind else None
 
-    def list_saved(self) -> Future[None] | None:
-        """Asks for the stored steps, once. Returns None if the job has none."""
+    def _list_saved(self) -> None:
+        """Asks for the stored steps, once. The reply precedes that of any later line."""
         with self._writing:
             if not self._has_listed:
-                self._has_listed, self._listing = True, Future()
-                self._write("list_saved", {}, partial(self._keep_list, self._listing), [])
-        return self._listing
+                self._has_listed = True
+                self._write("list_saved", {}, self._keep_list, [])
 
-    def _keep_list(self, listing: Future[None], reply: Line) -> None:
-        self._unlisted, self.unreached = set(reply.get("unlisted", ())), set(reply.get("replay_first", ()))
-        self.unreached.difference_update(self._names.copy())
-        self.order, self.has_saved_failure = reply.get("order", []), reply.get("has_saved_failure", False)
+    def _keep_list(self, reply: Line) -> None:
+        self._stored = {*reply.get("steps", ()), *reply.get("unlisted", ())}
+        self._after_old_failure = reply.get("replay_first", [])[1:] if "may_be_plain" in reply else []
         self._saved = reply.get("steps", {})
-        listing.set_result(None)
 
-    def is_stored(self, name: str) -> bool:
-        """Needs the answer to list_saved."""
-        return name in self._unlisted or name in (self._saved or ())
+    def is_last_try(self, retries: int | None) -> bool:
+        """Reports whether a step has no retry left. None stands for the default."""
+        return self._is_last_default_try if retries is None else self._failures >= retries or self._is_at_group_limit
 
-    def has_begun(self, name: str) -> bool:
-        return name in self._names or name in self._abandoned
-
-    def is_last_try(self, retries: int) -> bool:
-        """Reports whether a step with its own retries has none left."""
-        return self._failures >= retries or self._is_at_group_limit
-
-    def note_saved(self, name: str) -> None:
-        with self._writing:
-            self._first_saved_began = min(self._first_saved_began, self._names[name])
-
-    def has_advanced_beside(self, failed: str) -> bool:
-        """Reports whether a step was saved that is no reaction to a failure. Only that gives it new retries."""
-        return self._first_saved_began < self._failed.get(failed, math.inf)
-
-    def report_wait(self, seconds: float, on_stall: Callable[[], object], may_compensate: bool = False) -> None:
+    def report_wait(self, seconds: float, on_stall: Callable[[], object]) -> None:
         """See ReportWait. ``leasemq work`` knows the job's progress and the group's rules."""
 
         def on_reply(reply: Line) -> None:
@@ -177,7 +158,7 @@ class Steps:
                 on_stall()
 
         if self._job is not None:
-            self._write("waiting", {"duration_ms": seconds * 1000, "saves_failure": may_compensate}, on_reply, [])
+            self._write("waiting", {"duration_ms": seconds * 1000}, on_reply, [])
 
     def is_new(self, name: str) -> bool:
         """Reports whether the step that begins is known to be unsaved, and to need nothing done before it."""
@@ -194,32 +175,42 @@ class Steps:
         return is_new
 
     def release(self) -> None:
-        self._job = self.root = None
-        self.branches.clear()
-        self.plain.release()
+        self._job = self.unplanned_error = None
+        self.own.release()
         self.failed_tries.clear()
-        self._unsaved_errors.clear()
+        self._last_tries.clear()
+
+    def finish(self, error: BaseException | None) -> None:
+        """Is called when the job's function has ended like this."""
+        if self.root.stop:
+            return
+        if error is None and self.own.has_failure and (missed := self._stored - self._names.keys()):
+            self.reject(
+                f"a replay has not reached step {min(missed)!r}, which a failure in another branch has overtaken:"
+                " use step.parallel"
+            )
+        for failed in self._failures_behind(error):  # the job's code must not see this, because a replay lacks it
+            if failed.__cause__ is None and (cause := dict(self._last_tries).get(getattr(failed, "step", ""))):
+                failed.__cause__ = cause
 
     def override(self, error: BaseException | None) -> BaseException | None:
         """Returns what decides the outcome, given what the function or its hooks have raised."""
-        if error and not self._stop and self._job and (origin := self._find_origin(error, set())):
-            self._job.is_last_attempt |= origin[1] and not self.has_advanced_beside(origin[0])
-        if not self._stop or type(error) is self._stop[0]:
-            return error
-        return self._stop[0](self._stop[1])
+        stop = self.root.stop() if self.root.stop else error
+        return error if type(error) is type(stop) else stop
 
     def will_run_again(self, error: BaseException | None) -> bool:
         """Reports whether another attempt can follow a function that has ended like this."""
-        return bool(self._stop) or not (error is None or isinstance(error, Duplicate))
+        return bool(self.root.stop) or not (error is None or isinstance(error, Duplicate))
 
-    @property
-    def is_stopped(self) -> bool:
-        return bool(self._stop)
+    def _find_stop(self) -> BaseException | None:
+        """Returns why the attempt or the caller's branch is stopped."""
+        stop = self.root.stop or next((branch.stop for branch in self.branch.and_ancestors() if branch.stop), None)
+        return stop() if stop else None
 
     def check(self) -> None:
-        """Raises if the attempt is stopped or over."""
-        if self._stop:
-            raise self._stop[0](self._stop[1])
+        """Raises if the attempt or the caller's branch is stopped, or if the attempt is over."""
+        if (stop := self._find_stop()) is not None:
+            raise stop
         if self._job is None:
             raise Error(_AFTER_RETURN)
 
@@ -233,141 +224,133 @@ class Steps:
 
     def _stop_with(self, kind: type[BaseException], op: str, text: str) -> BaseException:
         self.check()
-        self._stop = kind, text
+        self.root.stop = partial(kind, text)
         self.tell(op, error=text)
         return kind(text)
 
-    def claim(self, name: str) -> None:
-        """Begins the step with a name."""
-        self.check()
+    def admit(self, what: str) -> None:
+        """Raises unless the caller may begin a step."""
         if self.busy.is_closed:
             raise Error(_AFTER_RETURN)
+        loop = task.get_loop() if (task := current_task()) else None
+        if refusal := self.own.refusal(lambda: self.busy.has_any(self.root, loop)):
+            raise self.reject(f"{what} cannot begin, because {refusal}")
+
+    def claim(self, name: str) -> None:
+        """Begins the step with a name."""
         try:
             check_step_name(name)
         except (TypeError, ValueError) as error:
             raise self.reject(str(error)) from None
-        if self._names.setdefault(name, moment := next(self._moments)) != moment:
+        if self._names.setdefault(name, call := object()) is not call:
             raise self.reject(
                 f"the step name {name!r} is used twice: give each step its own name, and number them in a loop"
             )
-        self.unreached.discard(name)
+
+    def in_progress(self, name: str) -> AbstractContextManager[object, None]:
+        """Surrounds a step. contextmanager would assign to the exception of a function, which may be frozen."""
+
+        def note_ending(kind: object, *_: object) -> None:
+            if kind is asyncio.CancelledError:
+                self.note_cancellation(f"step {name!r}")
+
+        stack: ExitStack[None] = ExitStack()
+        stack.callback(self.busy.begin(self.branch, current_task()))
+        stack.push(note_ending)
+        return stack
+
+    def note_cancellation(self, what: str) -> None:
+        if self._find_stop() is None:  # otherwise a TaskGroup is only passing a pause on
+            self.own.cancelled = self.own.cancelled or what
 
     def proceed(self, name: str) -> Exchange[None]:
-        """Makes the failures final that the job's code has seen before it began this step."""
-        self._unhandled.discard(name)  # the code tries that step again
-        failed = [] if name in self._unaware else list(self._unhandled)
-        self._unaware.discard(name)
-        caught = self._find_origin(sys.exc_info()[1], set())
-        if save := self.plain.followed_by(name, caught[0] if caught else ""):
-            failed += [step for step in save if step not in failed]
+        """Makes the failures final that the caller's branch has got before it began this step."""
+        branches = list(self.branch.and_ancestors())
+        failed = set[str]().union(*(branch.unhandled for branch in branches))
+        if self._is_own_branch():
+            self._list_saved()  # for check_not_cancelled
         if failed:
-            reply = yield from self.request("proceed", name=name, failed=failed, save=save)
-            self._unhandled.difference_update(failed)
-            self.plain.note_reported(save, reply.get("unsaved", []))
+            yield from self.request("proceed", name=name, failed=sorted(failed))
+            for branch in branches:
+                branch.unhandled.difference_update(failed)
 
-    def note_failure(self, name: str) -> None:
-        """Is called just before the job's code learns that a step has failed or timed out."""
-        self._failed[name] = next(self._moments)
-        self._unhandled.add(name)
+    def _is_own_branch(self) -> bool:
+        return self.branch is self.root and not self.own.is_root()
 
-    def is_unhandled(self, name: str) -> bool:
-        return name in self._unhandled
+    def check_not_cancelled(self, name: str) -> None:
+        """Precedes the effect of a step. Release 0.11 cancelled the other branches before a compensation."""
+        is_early = any(step not in self._names for step in self._after_old_failure)
+        if is_early and name not in self._stored and self._is_own_branch():
+            raise self.reject(
+                f"step {name!r} cannot begin, because 0.11 may have cancelled its branch after a failure: finish the"
+                " job by hand, or use dlq retry --from-step"
+            )
 
-    @contextmanager
-    def hiding_failure(self, name: str) -> Iterator[None]:
-        """Surrounds a delay after note_failure. A step that begins meanwhile does not handle that failure."""
-        self._unhandled.discard(name)
+    def note_try(self, name: str, error: BaseException, has_stated_tries: bool) -> None:
+        """Keeps the error of a function, which may turn out to be its last."""
+        self._last_tries.append((name, error))
+        if not has_stated_tries and not isinstance(error, Reject | Retry | Postpone | asyncio.CancelledError):
+            self.unplanned_error = error
+
+    def deliver_failure(self, name: str, failed: BaseException | None) -> Exchange[None]:
+        """Precedes the failure of a step that is no longer in progress. It waits for the other steps of its branch.
+
+        ``failed`` is the exception that the step will raise, or None if it returns its failure.
+        """
+        branch = self.branch
         try:
-            yield
-        finally:
-            self._unhandled.add(name)
-
-    @contextmanager
-    def delaying(self, name: str) -> Iterator[None]:
-        """Surrounds a delay before claim. The step does not handle a failure that is raised meanwhile."""
-        is_unaware = not self._unhandled
-        yield
-        if is_unaware:
-            self._unaware.add(name)
-
-    def comes_from_failure(self, error: BaseException | None) -> bool:
-        return self._find_origin(error, set()) is not None
-
-    def comes_from_saved_failure(self, error: BaseException | None) -> bool:
-        origin = self._find_origin(error, set())
-        return origin is not None and origin[0] in self._names and not self._stop  # other failures free their name
-
-    def note_misfit(self, name: str, kind: str) -> None:
-        """Like note_failure, for a signal of the wrong type or a child without a result."""
-        self.tell("misfit", name=name, kind=kind)
-        self.note_failure(name)
-
-    def fail_unsaved(self, name: str, error: BaseException, fields: Line) -> Exchange[None]:
-        """Ends a plain run step whose function has failed or was cancelled."""
-        self._unsaved_errors.append((error, name, bool(self._job and self._job.is_last_attempt)))
-        self.abandon(name, "fail", **fields)
-        yield None  # the tasks that were started together with this one do not follow its failure
-        if self._saves_handled and not isinstance(error, asyncio.CancelledError):
-            self._await_idle_root(fields["duration_ms"] / 1000)
-            self.plain.note_failure(name)
-        self.note_failure(name)
-
-    def _await_idle_root(self, ran_seconds: float) -> None:
-        has_stalled = threading.Event()
-        failed_at = reported_at = time.monotonic()
-        while self.plain.must_delay_failure(failed_at - ran_seconds) and not (self._stop or self.busy.is_closed):
-            if has_stalled.wait(_IDLE_POLL_SECONDS) or self._job is None:
-                return
-            if (now := time.monotonic()) - reported_at >= _REPORT_WAIT_SECONDS:
-                reported_at = now
-                self.report_wait(now - failed_at, has_stalled.set)
+            loop = yield None  # the tasks that were started together with this one begin their steps
+            while self.busy.has_any(branch, loop):
+                yield lambda deliver: self.busy.call_when_idle(branch, loop, partial(deliver, {}))
+        except asyncio.CancelledError:
+            self.note_cancellation(f"step {name!r}")
+            raise
+        self.check()
+        self._failed.add(name)
+        branch.unhandled.add(name)
+        if failed is not None and branch is self.root:
+            self.own.note_failure(failed)
 
     def report_escape(self, error: BaseException | None) -> None:
-        """Names the step whose failure has ended the job's code with this error, if there is one."""
-        if error is None or self._stop:
-            return
-        if origin := self._find_origin(error, set()):
-            self.tell("escape", name=origin[0])
+        """Names the steps whose failures have ended the job's code with this error."""
+        if not self.root.stop:
+            for name in dict.fromkeys(getattr(failed, "step", "") for failed in self._failures_behind(error)):
+                self.tell("escape", name=name)
 
-    def _find_origin(self, error: object, seen: set[int]) -> tuple[str, bool] | None:
-        """Returns the step that has raised the error or its cause, and whether that was the last try of a plain run."""
-        if not self._failed or not isinstance(error, BaseException) or id(error) in seen:
-            return None
-        seen.add(id(error))
-        if isinstance(error, Reject) and (name := str(getattr(error, "step", ""))) in self._failed:
-            return name, False
-        for raised, name, was_last in reversed(self._unsaved_errors.copy()):
-            if raised is error:
-                return name, was_last
-        members = getattr(error, "exceptions", ())
-        causes = (*(members if isinstance(members, tuple) else ()), error.__cause__, error.__context__)
-        return next(filter(None, (self._find_origin(cause, seen) for cause in causes)), None)
+    def _failures_behind(self, error: BaseException | None) -> list[BaseException]:
+        """Returns the latest Failed that has led to the error, and those of its branches."""
+        causes = causes_of(error) if self._failed else ()
+        of_steps = (e for e in causes if isinstance(e, Reject) and getattr(e, "step", "") in self._failed)
+        found: list[BaseException] = [*islice(of_steps, 1)]
+        for failed in found:
+            found += getattr(failed, "failures", {}).values()
+        return found
 
-    def abandon(self, name: str, op: str = "abandon", **fields: object) -> None:
+    def abandon(self, name: str) -> None:
         """Ends a run step without saving anything. Its name can be used again."""
         self._abandoned.add(name)
-        self.tell(op, name=name, **fields)
+        self.tell("abandon", name=name)
         del self._names[name]
 
     @contextmanager
     def waiting(self, name: str, for_children: bool = False) -> Iterator[None]:
-        """Surrounds a step that may suspend the job. Only steps that await children may overlap."""
+        """Surrounds a step that may suspend the job. Only steps that await children may overlap.
+
+        In step.parallel, ``leasemq work`` checks that, because the replays of waits may overlap there.
+        """
         with self._writing:
-            other = next(iter(self._waiting), None)
+            is_checked = self.branch is self.root
+            other = next((step for step, kind in self._waiting.items() if is_checked and kind is not None), None)
             if other is not None and not (for_children and self._waiting[other]):
-                raise self.reject(
-                    f"the steps {other!r} and {name!r} wait at the same time: to wait for the first of several events,"
-                    " let each send the same signal, and use the timeout of that one wait as the timer"
-                )
-            self._waiting[name] = for_children
-        end_step = self.plain.begin_step()
+                raise self.reject(overlap_text(other, name))
+            self._waiting[name] = for_children if is_checked else None
         try:
-            yield
+            with self.in_progress(name):
+                yield
         except BaseException:
             self._next_is_new = False  # the reply may still be on its way
             raise
         finally:
-            end_step()
             with self._writing:
                 del self._waiting[name]
 
@@ -392,24 +375,29 @@ class Steps:
             self._channel.request_step({**head, "op": op, **fields}, on_reply, parts)
 
     def ask(self, op: str, parts: list[bytes] | None = None, **fields: object) -> Exchange[Line]:
-        """Writes a line, and returns the reply. It has stopped the attempt if it has the field ``stopped``."""
+        """Writes a line, and returns the reply. With ``stopped``, it has stopped the attempt or the branch."""
         # A function that has run is reported even in a stopped attempt, and a step that has begun sends its children.
-        is_suspended = self._stop and self._stop[0] is Suspended
+        is_suspended = isinstance(self._find_stop(), Suspended)
         if self._job is None or not (op in ("save", "fail") or (is_suspended and op in ("list_sent", "gather"))):
             self.check()
-        reply: Line = yield lambda deliver: self._write(op, fields, partial(self._receive, deliver), parts or [])
+        if (branch := self.branch) is not self.root and op in _PAUSING_OPS:
+            fields["in_branch"] = True
+        receive = partial(self._receive, branch)
+        reply: Line = yield lambda deliver: self._write(op, fields, partial(receive, deliver), parts or [])
         if "saved" in reply:
             self._timed.discard(str(fields["name"]))
         return reply
 
-    def _receive(self, deliver: OnReply, reply: Line) -> None:
+    def _receive(self, branch: Branch, deliver: OnReply, reply: Line) -> None:
         self.rewinds = max(self.rewinds, reply.get("rewinds", 0))
         self._next_is_new = reply.get("next_is_new", False)
         self._failures, self._is_at_group_limit = reply.get("failures", 0), reply.get("at_group_limit", False)
+        self._is_last_default_try = reply.get("last_try") or reply.get("last_attempt", False)
         if job := self._job:
             job.is_last_attempt = reply.get("last_attempt", False)
-        if "stopped" in reply and not self._stop:
-            self._stop = _STOPS.get(reply["stopped"], Error), reply["error"]
+        if "stopped" in reply:
+            stopped = branch if "only_branch" in reply else self.root
+            stopped.stop = stopped.stop or partial(_STOPS.get(reply["stopped"], Error), reply["error"])
         deliver(reply)
 
     def request(self, op: str, parts: list[bytes] | None = None, **fields: object) -> Exchange[Line]:
@@ -455,7 +443,7 @@ async def acomplete[T](exchange: Exchange[T]) -> T:
         write = next(exchange)
         while True:
             try:
-                reply = await (_aask(write) if write else asyncio.sleep(0))
+                reply = await (_aask(write) if write else asyncio.sleep(0, asyncio.get_running_loop()))
             except BaseException as error:
                 write = exchange.throw(error)
             else:
@@ -463,6 +451,13 @@ async def acomplete[T](exchange: Exchange[T]) -> T:
     except StopIteration as returned:
         value: T = returned.value
         return value
+
+
+def overlap_text(first: str, second: str) -> str:
+    return (
+        f"the steps {first!r} and {second!r} wait at the same time: to wait for the first of several events, let each"
+        " send the same signal, and use the timeout of that one wait as the timer"
+    )
 
 
 def timeout_fields(timeout_ms: int) -> Line:

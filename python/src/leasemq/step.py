@@ -9,7 +9,6 @@ This module needs the extra [tasks].
 
 from __future__ import annotations
 
-import asyncio
 import builtins
 import math
 import time
@@ -26,7 +25,7 @@ from ._message import Duration, milliseconds, seconds
 from ._sender.history import with_token
 from ._steps import Exchange, Line, Suspended, acomplete, check_step_name, complete, key_of
 from ._task import TaskMessage
-from ._worker.branches import in_branch
+from ._worker.parallel import Parallel
 from ._worker.steprun import Run, Tries, enter, running_step
 
 __all__ = [
@@ -36,6 +35,7 @@ __all__ = [
     "Timeout",
     "acall",
     "agather",
+    "aparallel",
     "arun",
     "asend",
     "asleep",
@@ -44,6 +44,7 @@ __all__ = [
     "gather",
     "key",
     "options",
+    "parallel",
     "run",
     "send",
     "sleep",
@@ -61,9 +62,9 @@ def run[**P, R](name: str, function: Callable[P, R], /, *args: P.args, **kwargs:
     The value is JSON of up to 256 KiB, and is decoded by the function's return annotation, also the first time. Without
     one, as in ``run("now", time.time)``, it must consist of built-in types, UUIDs, Decimals, dates and times.
 
-    If the function raises, so does run. If the job then goes on to another step, that failure is saved, and a replay
-    raises a Failed that also has the original class; see options for retries. The function can run twice if its worker
-    dies before the save, so pass key() to providers. Outside a job, run only calls the function.
+    While the step has retries left, an exception of the function ends the attempt, and does not reach the caller. The
+    last one, or a Reject, raises Failed, also in every replay. The function can run twice if its worker dies before the
+    save, so pass key() to providers. Outside a job, run calls the function once.
     """
     result: R = Run(name, function, "arun").call(args, kwargs)
     return result
@@ -75,16 +76,14 @@ async def arun[**P, R](name: str, function: Callable[P, Awaitable[R]], /, *args:
 async def arun[**P, R](name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R: ...
 async def arun(name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     """Like run, in an ``async def``. A ``def`` function runs in a thread. Several may be awaited at the same time."""
-    return await in_branch(name, lambda: Run(name, function, "").acall(args, kwargs))
+    return await Run(name, function, "").acall(args, kwargs)
 
 
 def options(*, retries: int | None = None, timeout: Duration | None = None) -> Options:
-    """Returns forms of run and arun that also save the function's last failure, so that the job can handle it.
+    """Returns forms of run and arun with other limits.
 
-    While the function has retries left, its exception ends the attempt as a suspension does. The last one, or a Reject,
-    raises Failed, also in every replay. ``retries`` replaces the task's ``step_retries`` or ``retries``, within the
-    group's limit. ``timeout`` limits each try: a coroutine is cancelled, and a ``def`` is stopped as after the timeout
-    of its task.
+    ``retries`` replaces the task's ``step_retries`` or ``retries``, within the group's limit. ``timeout`` limits each
+    try: a coroutine is cancelled, and a ``def`` is stopped as after the timeout of its task.
     """
     if retries is not None:
         check_retries(retries)
@@ -113,7 +112,22 @@ class Options:
     async def arun[**P, R](self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R: ...
     async def arun(self, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         """Like run, in an ``async def``."""
-        return await in_branch(name, lambda: Run(name, function, "", self._tries).acall(args, kwargs))
+        return await Run(name, function, "", self._tries).acall(args, kwargs)
+
+
+def parallel[K, R](branches: Mapping[K, Callable[[], R]], /) -> dict[K, R]:
+    """Calls each function in a thread of its own, lets all of them end, and returns their values by the same keys.
+
+    A branch is code of the job, which runs again in every replay, and may call several steps. A suspension or a retry
+    stops only its own branch, and the job when the others have ended. If branches raise Failed, parallel raises one
+    Failed, whose ``failures`` has theirs, and whose ``results`` has the values of the others.
+    """
+    return Parallel(branches, "aparallel").call()
+
+
+async def aparallel[K, R](branches: Mapping[K, Callable[[], Awaitable[R]]], /) -> dict[K, R]:
+    """Like parallel, in an ``async def``. Each branch is an asyncio task."""
+    return await Parallel(branches, "").acall()
 
 
 def sleep(name: str, duration: Duration | datetime, /) -> None:
@@ -123,7 +137,7 @@ def sleep(name: str, duration: Duration | datetime, /) -> None:
 
 async def asleep(name: str, duration: Duration | datetime, /) -> None:
     """Like sleep, in an ``async def``."""
-    await in_branch(name, lambda: acomplete(_sleep(name, duration, "")))
+    await acomplete(_sleep(name, duration, ""))
 
 
 @overload
@@ -166,7 +180,7 @@ async def await_signal(
     name: str, type: object, /, *, timeout: _Time | None = None, signal: str | None = None, keep_open: bool = False
 ) -> Any:
     """Like wait, in an ``async def``."""
-    return await in_branch(name, lambda: acomplete(_wait(name, type, timeout, signal, keep_open, "")))
+    return await acomplete(_wait(name, type, timeout, signal, keep_open, ""))
 
 
 def send(name: str, child: TaskMessage[Any], /) -> str:
@@ -176,7 +190,7 @@ def send(name: str, child: TaskMessage[Any], /) -> str:
 
 async def asend(name: str, child: TaskMessage[Any], /) -> str:
     """Like send, in an ``async def``."""
-    return await in_branch(name, lambda: acomplete(_send(name, child, "")))
+    return await acomplete(_send(name, child, ""))
 
 
 def call[R](name: str, child: TaskMessage[R], /, *, timeout: _Time | None = None) -> R:
@@ -190,7 +204,7 @@ def call[R](name: str, child: TaskMessage[R], /, *, timeout: _Time | None = None
 
 async def acall[R](name: str, child: TaskMessage[R], /, *, timeout: _Time | None = None) -> R:
     """Like call, in an ``async def``."""
-    return await in_branch(name, lambda: acomplete(_call(name, child, timeout, "")))
+    return await acomplete(_call(name, child, timeout, ""))
 
 
 @overload
@@ -211,7 +225,7 @@ def gather(name: str, children: Any, /, *, timeout: _Time | None = None, return_
 
     It returns or raises when all children have ended. With ``return_failures``, a Failed takes the place of a result.
     """
-    return complete(_gather(name, children, timeout, return_failures, "agather"))
+    return complete(_gather(name, children, timeout, None if return_failures else _children.failure_of, "agather"))
 
 
 @overload
@@ -229,7 +243,7 @@ async def agather[K, R](
 ) -> dict[K, R | Failed]: ...
 async def agather(name: str, children: Any, /, *, timeout: _Time | None = None, return_failures: bool = False) -> Any:
     """Like gather, in an ``async def``."""
-    return await in_branch(name, lambda: acomplete(_gather(name, children, timeout, return_failures, "")))
+    return await acomplete(_gather(name, children, timeout, None if return_failures else _children.failure_of, ""))
 
 
 def key() -> str:
@@ -272,20 +286,23 @@ def _wait(
         steps.check()
         reply = steps.replay(name, "wait") or (yield from steps.request("wait", **fields))
     if "timed_out" in reply:
-        steps.note_failure(name)
+        yield from steps.deliver_failure(name, None)
         return None
     try:
         return codec.decode_result(_children.data_of(reply))
     except ValueError as error:
-        steps.note_misfit(name, "wait")
-        raise Failed(f"step {name!r}: the signal does not fit its type: {error}", name, error=str(error)) from None
+        failed = Failed(f"step {name!r}: the signal does not fit its type: {error}", name, error=str(error))
+    steps.tell("misfit", name=name, kind="wait")
+    yield from steps.deliver_failure(name, failed)
+    raise failed
 
 
 def _send(name: str, child: TaskMessage[Any], async_form: str) -> Exchange[str]:
     steps = enter(name, async_form)
     keyed = _children.by_key(steps, name, [("", child)])
-    yield from steps.proceed(name)
-    reply = steps.replay(name, "send") or (yield from _children.send(steps, "send", name, keyed))
+    with steps.in_progress(name):
+        yield from steps.proceed(name)
+        reply = steps.replay(name, "send") or (yield from _children.send(steps, "send", name, keyed))
     if reply.get("sent_keys"):
         return with_token(reply["id"], _children.token_of(child))
     stored = {"id": str(reply["id"])}
@@ -294,21 +311,28 @@ def _send(name: str, child: TaskMessage[Any], async_form: str) -> Exchange[str]:
 
 
 def _call[R](name: str, child: TaskMessage[R], timeout: _Time | None, async_form: str) -> Exchange[R]:
-    result: R = (yield from _gather(name, {"": child}, timeout, True, async_form))[""]
-    if isinstance(result, Failed):
-        raise result
+    result: R = (yield from _gather(name, {"": child}, timeout, _only_failure, async_form))[""]
     return result
 
 
+def _only_failure(outcomes: dict[Any, Any]) -> Failed | None:
+    return outcomes[""] if isinstance(outcomes[""], Failed) else None
+
+
 def _gather(
-    name: str, children: Mapping[Any, Any], timeout: _Time | None, return_failures: bool, async_form: str
+    name: str,
+    children: Mapping[Any, Any],
+    timeout: _Time | None,
+    failure_of: Callable[[dict[Any, Any]], Failed | None] | None,
+    async_form: str,
 ) -> Exchange[dict[Any, Any]]:
+    """``failure_of`` makes the exception for the outcomes of the children. Without it, their failures are returned."""
     timeout_ms, steps = _timeout_ms(timeout), enter(name, async_form)
     if not isinstance(children, Mapping):
         raise steps.reject(f"step {name!r} needs a dict, whose keys identify the children even if their order changes")
     children = dict(children)
     keyed = _children.by_key(steps, name, children.items())
-    with steps.waiting(name, for_children=True), steps.busy.during(None if async_form else asyncio.current_task()):
+    with steps.waiting(name, for_children=True):
         yield from steps.proceed(name)
         yield None
         if list(keyed) == [""] and (entry := steps.replay(name, "child")):
@@ -321,8 +345,11 @@ def _gather(
         own_key: _children.outcome_of(steps, name, *child, ended)
         for own_key, child, ended in zip(children, keyed.items(), reply.get("children", ()), strict=True)
     }
-    if not return_failures and (failure := _children.failure_of(outcomes)):
-        raise failure
+    if any(isinstance(outcome, Failed) for outcome in outcomes.values()):
+        failed = failure_of(outcomes) if failure_of else None
+        yield from steps.deliver_failure(name, failed)
+        if failed:
+            raise failed
     return outcomes
 
 

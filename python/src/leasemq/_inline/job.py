@@ -4,11 +4,8 @@ from __future__ import annotations
 
 import base64
 import json
-import logging
-import warnings
 from collections.abc import Callable
 from concurrent.futures import Future
-from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any
 
@@ -23,6 +20,7 @@ from .brokerwire import WaitRequest
 from .steps import Family, InlineSteps
 
 _PROFILE_FAILURES = {"jobs": 25, "events": 16}
+_DEFAULT_STEP_RETRIES = 24  # if neither the task nor the group has a limit
 
 
 class InlineJob:
@@ -83,17 +81,18 @@ class InlineJob:
             self.state = "ready"
             self._family.add_ready(self)
 
-    def warn_once(self, task: str, problem: str, details: str) -> None:
-        if (task, problem) not in self._family.warned:
-            self._family.warned.add((task, problem))
-            logging.getLogger("leasemq").warning("%s: %s: %s", task, problem, details)
-            with suppress(RuntimeWarning):  # test runners hide the log, but a filter must not change the job's course
-                warnings.warn(f"{task}: {problem}: {details}", RuntimeWarning, stacklevel=1)
-
-    def is_last_attempt(self, retries: int | None = None) -> bool:
+    def is_last_attempt(self) -> bool:
         assert self.subscription
-        if retries is None and self.steps.pause != "retrying":
+        retries = None if self.steps.pause == "retrying" else self.subscription.retries.get(self.message.tag)
+        return self.is_at_group_limit() or (retries is not None and self.failures >= retries)
+
+    def is_last_try(self, retries: int | None) -> bool:
+        """Reports whether the function of a step has no retry left. None stands for the default."""
+        assert self.subscription
+        if retries is None:
             retries = self.subscription.retries.get(self.message.tag)
+        if retries is None and self._max_failures() < 0:
+            retries = _DEFAULT_STEP_RETRIES
         return self.is_at_group_limit() or (retries is not None and self.failures >= retries)
 
     def is_at_group_limit(self) -> bool:
@@ -123,8 +122,7 @@ class InlineJob:
             "failures": self.failures,
             "last_attempt": self.is_last_attempt(),
             "at_group_limit": self.is_at_group_limit(),
-            "step_recovery": True,
-            "saves_handled": True,
+            "last_try": self.is_last_try(None),
             "properties": {**(self.message.properties or {})},
         }
         line["body_base64"] = base64.b64encode(self.message.body)

@@ -137,7 +137,6 @@ class _Store:
         self._registries = registries
         self.lock = threading.RLock()
         self.now_ms = 0
-        self.warned: set[tuple[str, str]] = set()
         self._jobs: dict[str, list[InlineJob]] = {}  # by id, with one job for each group
         self._unique_ids: dict[tuple[str, bytes], str] = {}  # by topic and unique key
         self._ready: deque[InlineJob] = deque()  # it may also hold jobs that cannot start

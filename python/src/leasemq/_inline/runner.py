@@ -7,7 +7,7 @@ import inspect
 import threading
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from functools import partial
 
 from .._app import AroundHook, Registry, Subscription
@@ -21,6 +21,9 @@ from .._worker.errorgroups import CHOSEN_OUTCOMES
 from .._worker.eventloop import create_task, run_in_this_context, stop_tasks
 from .._worker.process import copy_context
 
+_STEP_ADVICE = (
+    "The job sees only the last try of this step, as step.Failed. To test that, use inline(..., raise_errors=False)."
+)
 _NOT_FROM_BLOCKING_CODE = (
     "cannot be run from blocking code in an event loop; use async with inline(...), adrain, asend and await_result"
 )
@@ -207,6 +210,10 @@ def _explain(attempt: Attempt, error: BaseException | None, blocking: bool) -> B
         explained = TimeoutError(f"{attempt.task}: {attempt.timeout_text}")
     elif attempt.steps and isinstance(mistake := attempt.steps.override(error), Mistake):
         explained = Error(str(mistake))
+    elif attempt.steps and (unplanned := attempt.steps.unplanned_error):
+        with suppress(AttributeError):  # it is frozen
+            unplanned.add_note(_STEP_ADVICE)
+        return unplanned
     elif blocking and type(error).__name__ == "SynchronousOnlyOperation" and _in_event_loop():
         explained = _LoopIsRunning(f"a function that makes Django queries {_NOT_FROM_BLOCKING_CODE}")
     else:

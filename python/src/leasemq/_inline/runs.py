@@ -13,8 +13,6 @@ class Runs:
         self.running: dict[str, threading.Timer | None] = {}
         self._late: dict[str, tuple[Line, Attempt]] = {}  # the begin lines of the functions that have timed out
         self.overdue: Line = {}  # the fail line for the function whose timeout has stopped the job
-        self.unsaved: dict[str, int] = {}  # the failed steps that use the job's retries, with its failures at that time
-        self.plain: dict[str, Line] = {}  # the fail lines that a later step may save
         self.unstored: set[str] = set()  # the final failures that reset the job's failures once they are handled
         self.followers: dict[str, str] = {}  # by failed step
         self.escaped = ""

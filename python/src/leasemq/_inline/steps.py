@@ -14,15 +14,16 @@ from .._errors import Refused
 from .._message import JobState, Message
 from .._result import JobStep
 from .._sender import jobwire
-from .._steps import PARENT, STEP_KEY, Line, key_of
+from .._steps import PARENT, STEP_KEY, Line, key_of, overlap_text
 from .._worker.call import Attempt
 from .runs import Runs
 
 _MAX_STEPS = 10_000
-_WARN_OF_WAIT_AFTER_MS = 60_000
 _KINDS = {"begin": "run", "sleep": "sleep", "wait": "wait", "send": "send", "gather": "gather"}
 _SUSPENDED: Line = {"stopped": "suspended", "error": "the job is suspended"}
 _RETRYING: Line = {"stopped": "retrying", "error": "a step has failed, and will be retried"}
+_POSTPONED: Line = {"stopped": "postponed", "error": "a step has postponed the job"}
+_PAUSES = [{}, _SUSPENDED, _POSTPONED, _RETRYING]  # a later one overrides an earlier one
 
 
 class Member(Protocol):
@@ -41,8 +42,8 @@ class Member(Protocol):
     def as_child(self) -> Line: ...
     def withdraw(self) -> None: ...
     def resume(self) -> None: ...
-    def warn_once(self, task: str, problem: str, details: str) -> None: ...
-    def is_last_attempt(self, retries: int | None = None) -> bool: ...
+    def is_last_attempt(self) -> bool: ...
+    def is_last_try(self, retries: int | None) -> bool: ...
     def is_at_group_limit(self) -> bool: ...
 
 
@@ -50,7 +51,6 @@ class Family(Protocol):
     """What steps need of the store."""
 
     lock: threading.RLock
-    warned: set[tuple[str, str]]
     now_ms: int
     """The time of sleeps and timeouts, which only drain advances."""
 
@@ -67,7 +67,6 @@ class _Step:
     final: dict[str, Line] = field(default_factory=dict)  # the children that have timed out, or whose failure is final
     signal: str = ""
     keep_open: bool = False
-    handled_after: int | None = None  # the number of the job's steps when it first handled the failure of this one
 
 
 class InlineSteps:
@@ -86,6 +85,7 @@ class InlineSteps:
         self.runs = Runs()
         self._failures: dict[str, list[str]] = {}  # the keys of each step's failed children, until they are final
         self._pause: Line = {}
+        self._suspended: dict[str, str] = {}  # the kinds of the steps that have to wait, by name
         self._paused: list[Callable[[Line], None]] = []  # they give the replies that wait for the running functions
 
     @property
@@ -158,6 +158,10 @@ class InlineSteps:
 
     def conclude(self, outcome: Line) -> Line:
         """Returns the outcome line that counts, given the one that the attempt has written."""
+        if self._pause is _SUSPENDED and not self.stop and outcome["type"] in ("fail", "reject"):
+            self._pause = {}  # the error of one branch overrides the suspension of another
+        if self._pause is _POSTPONED:
+            self.stop = self.stop or _POSTPONED
         if outcome["type"] != "fail":
             return outcome
         if (overdue := self.runs.overdue) and not self.stop:
@@ -165,9 +169,6 @@ class InlineSteps:
                 self._job.failures = 0
                 return {"type": "postpone", "delay_ms": 0}
             self._pause = _RETRYING
-        steps = self._job.attempt.steps if self._job.attempt else None
-        if steps and not steps.has_advanced_beside(self.runs.escaped):
-            self._job.failures = self.runs.unsaved.get(self.runs.escaped, self._job.failures)
         return outcome | {"ignore_retries": True} if self.pause == "retrying" else outcome
 
     def follow_state(self) -> None:
@@ -185,15 +186,19 @@ class InlineSteps:
         def answer(reply: Line) -> None:
             if on_reply:
                 tries = {"failures": self._job.failures, "at_group_limit": self._job.is_at_group_limit()}
-                on_reply(reply | tries | {"last_attempt": self._job.is_last_attempt()})
+                tries |= {"last_attempt": self._job.is_last_attempt(), "last_try": self._job.is_last_try(None)}
+                on_reply(reply | tries)
 
         with self._family.lock:
             reply = self._serve(line, [child for part in parts for child in json.loads(part)])
-            if reply is _SUSPENDED or reply is _RETRYING:
-                self._pause = _RETRYING if self._pause is _RETRYING else reply
-                self._paused.append(answer)
-            else:
+            if not any(reply is pause for pause in _PAUSES):
                 answer(reply)
+            else:
+                self._pause = max(self._pause, reply, key=_PAUSES.index)
+                if "in_branch" in line:
+                    answer(reply | {"only_branch": True})
+                else:
+                    self._paused.append(answer)
             while self._paused and not self.runs.running:
                 self._paused.pop(0)(self._stop(self._pause["stopped"], self._pause["error"]))
 
@@ -209,24 +214,17 @@ class InlineSteps:
             return {}
         if op == "fail":
             return self._fail(line)
-        if op == "waiting":
-            if line["duration_ms"] >= _WARN_OF_WAIT_AFTER_MS:
-                problem = "a failure has waited for parallel steps for a minute"
-                self._job.warn_once(self._job.message.tag or self._job.group, problem, ", ".join(self.runs.running))
-            return {}
         if op == "escape":
-            self.runs.escaped = name
+            self.runs.escaped = self.runs.escaped or name
         is_stopped = self.stop and not (self.pause == "suspended" and op in ("list_sent", "gather"))
-        if op in ("abandon", "escape", "misfit") or is_stopped:
+        if op in ("abandon", "escape", "misfit", "waiting") or is_stopped:
             return self.stop
         if op == "list_saved":  # values would only save round trips
-            return self._outline()
+            return {"unlisted": list(self._saved)}
         if op == "proceed":
-            for failed in () if step else line["save"]:
-                self._save_plain_failure(failed)
             for failed in line["failed"]:
                 self._handle_failure(failed, name)
-            return {"unsaved": line["save"] if step else []}
+            return {}
         if op in ("reject", "decline"):
             return self._stop("rejected" if op == "reject" else "postponed", line["error"])
         if op == "list_sent":
@@ -238,8 +236,6 @@ class InlineSteps:
         if op == "begin":
             if not step and self._job.attempt:
                 self.runs.begin(line, self._job.attempt)
-            if step and "failed" in step.reply:
-                self.runs.unsaved[name] = self._job.failures
             return step.reply if step else {}
         if op == "send":
             return (step or self._add(name, _Step(op, reply={"id": self._send(name, children[0]).id}))).reply
@@ -255,45 +251,17 @@ class InlineSteps:
                     step.due_ms = self._family.now_ms
         return self._await(name, step, children)
 
-    def _outline(self) -> Line:
-        replay_first, follows_failure = [], False
-        places: dict[str, float] = {}
-        for i, (name, step) in enumerate(self._saved.items()):
-            is_overdue = step.kind != "sleep" and self._is_due(step) and not self._is_complete(step)
-            has_failed = is_overdue or self._rows_of(name, step)[0].state in ("failed", "timed_out")
-            follows_failure |= has_failed
-            if self._is_due(step) or self._is_complete(step):
-                places[name] = (step.handled_after or math.inf) if has_failed else i + 0.5
-                if follows_failure and (step.kind != "wait" or has_failed):
-                    replay_first.append(name)
-        return {
-            "unlisted": list(self._saved),
-            "replay_first": replay_first,
-            "order": sorted(places, key=places.__getitem__),
-            "has_saved_failure": any("failed" in step.reply for step in self._saved.values()),
-        }
-
     def _fail(self, line: Line) -> Line:
         name = line["name"]
-        if not line.get("saves_failure"):
-            self.runs.unsaved[name], self.runs.plain[name] = self._job.failures, line
-            return {}
         if line.get("postponed"):
-            return self._stop("postponed", f"step {name!r} has postponed the job")
-        if not line.get("rejected") and not self._job.is_last_attempt(line["retries"]):
-            self.runs.unsaved[name], self.runs.escaped = self._job.failures, name
+            return _POSTPONED
+        if not line.get("rejected") and not self._job.is_last_try(line["retries"]):
             return _RETRYING
-        self.runs.unsaved.pop(name, None)
         reply = {"saved": True, "failed": True, "error_type": line["error_type"], "error": line["error"]}
         self._saved[name] = _Step("run", reply=reply)
         self._order.append(name)
         self.runs.unstored.add(name)
         return reply
-
-    def _save_plain_failure(self, name: str) -> None:
-        if line := self.runs.plain.pop(name, None):
-            reply = {"saved": True, "failed": True, "error_type": line["error_type"], "error": line["error"]}
-            self._add(name, _Step("run", reply=reply))
 
     def _await(self, name: str, step: _Step, children: list[Line]) -> Line:
         keys = [child["child_key"] for child in children]
@@ -303,12 +271,7 @@ class InlineSteps:
                 child.steps.parent = self._job
         if not step.reply and not self._is_complete(step):
             if not self._is_due(step):
-                # Of several steps, the job awaits the first to time out, because nothing else would notice that.
-                if self._pause is not _SUSPENDED or (step.due_ms or math.inf) < (
-                    self._saved[self.awaited].due_ms or math.inf
-                ):
-                    self.awaited = name
-                return _SUSPENDED
+                return self._suspend(name, step)
             step.reply = {"timed_out": True}
             for key, child in step.children.items():
                 if child.state != "done":
@@ -323,6 +286,16 @@ class InlineSteps:
         self._failures[name] = [key for key in keys if key in ended and ended[key]["state"] == "failed"]
         return step.reply | {"children": [ended.get(key, {"state": "timed_out"}) for key in keys]}
 
+    def _suspend(self, name: str, step: _Step) -> Line:
+        for other, kind in self._suspended.items():
+            if kind != "gather" or step.kind != "gather":
+                return self._stop("rejected", overlap_text(other, name))
+        # Of several steps, the job awaits the first to time out, because nothing else would notice that.
+        if not self._suspended or (step.due_ms or math.inf) < (self._saved[self.awaited].due_ms or math.inf):
+            self.awaited = name
+        self._suspended[name] = step.kind
+        return _SUSPENDED
+
     def _is_due(self, step: _Step) -> bool:
         return step.due_ms is not None and step.due_ms <= self._family.now_ms
 
@@ -333,17 +306,9 @@ class InlineSteps:
 
     def _handle_failure(self, name: str, follower: str) -> None:
         self.runs.followers.setdefault(name, follower)
-        if failed := self._saved.get(name):
-            failed.handled_after = failed.handled_after or len(self._saved)
         if name in self.runs.unstored:
             self.runs.unstored.remove(name)
             self._job.failures = 0
-        if name in self.runs.unsaved and name not in self._saved:
-            self._job.warn_once(
-                self._job.message.tag or self._job.group,
-                "a job has continued after the failure of a step that is not saved, so that step can run again",
-                f"{follower!r} follows {name!r}; use step.options(retries=..., timeout=...), or step_retries",
-            )
         for key in self._failures.pop(name, ()):
             step = self._saved[name]
             step.final.setdefault(key, step.children[key].as_child())

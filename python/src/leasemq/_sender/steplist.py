@@ -66,6 +66,7 @@ def _parse_row(reader: _Reader) -> JobStep:
     error = "" if has_value else data.decode(errors="replace")
     if kind == "run":  # it is stored when it ends, and the key of its failure is the error's type
         added_ms, key, error = added_ms and added_ms - duration_ms, "", ": ".join(filter(None, (key, error)))
+        error = error.removesuffix(" [final]")  # leasemq work marks the last try
     return JobStep(
         name,
         kind,

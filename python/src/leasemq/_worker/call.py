@@ -335,7 +335,7 @@ class Call:
             return None  # the hook has suppressed an exception
         self.context, self._running = contextvars.copy_context(), current_greenlet() or threading.get_ident()
         if steps := self.attempts[0].steps:
-            steps.plain.note_root()
+            steps.own.note_root()
         try:
             result = self._function(self._argument)
         except BaseException as error:
@@ -343,7 +343,7 @@ class Call:
         else:
             ending = wait(self, result) if result is not None and inspect.isawaitable(result) else Ending(result)
         if steps and steps.will_run_again(ending.error):
-            steps.busy.drain(steps.report_wait)
+            steps.busy.drain(steps.root, steps.report_wait)
         return self._pass_to_hooks(ending)
 
     async def arun(self, hooks: Sequence[AroundHook], started: Awaitable[object] | None) -> Ending:
@@ -364,8 +364,7 @@ class Call:
                     return await self._await_within(hooks[1:], started)
             return None  # the hook has suppressed an exception
         if steps := self.attempts[0].steps:
-            steps.root = asyncio.current_task()
-            steps.plain.note_root()
+            steps.own.note_root()
         try:
             result = started or self._function(self._argument)
             assert inspect.isawaitable(result)
@@ -377,12 +376,13 @@ class Call:
         except BaseException as error:
             ending = Ending(error=choose(error))
         if steps and steps.will_run_again(ending.error):
-            await steps.busy.adrain(steps.report_wait, self.interrupted)
+            await steps.busy.adrain(steps.root, steps.report_wait, self.interrupted)
         return self._pass_to_hooks(ending)
 
     def _pass_to_hooks(self, ending: Ending) -> object:
         """Raises outside the except block, where an exception from a group keeps its own __context__."""
         if steps := self.attempts[0].steps:
+            steps.finish(ending.error)
             ending.error = steps.override(ending.error)
         if ending.error is not None:
             try:

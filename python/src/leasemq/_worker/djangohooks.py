@@ -29,6 +29,14 @@ def create_caches() -> None:
                 caches[alias]
 
 
+def close_connections() -> None:
+    """Closes the connections of a thread that is about to end."""
+    if is_set_up():
+        from django.db import connections
+
+        connections.close_all()
+
+
 def open_transaction() -> str:
     """Returns the alias of a database on which the caller is inside atomic, or "". Those of TestCase do not count."""
     if is_set_up():

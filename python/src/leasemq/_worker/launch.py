@@ -21,7 +21,7 @@ from typing import NoReturn
 from .. import _settings
 from .._app import App, Registry, Subscription, check_count
 from .._binary import find_binary
-from . import serve
+from . import process, serve
 from .channel import hide_descriptors
 from .serve import UsageError
 
@@ -134,6 +134,7 @@ def _check_binary() -> None:
     features = set(os.environ.pop("LEASEMQ_WORK_FEATURES", "").split(","))
     if not _REQUIRED_FEATURES.issubset(features):
         raise UsageError("this package needs a leasemq binary of version 0.11 or later: upgrade the binary")
+    process.lacks_step_parallel = "step_parallel" not in features
 
 
 def _prepare_child() -> None:

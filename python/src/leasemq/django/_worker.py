@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import inspect
 import os
 import socket
@@ -88,6 +87,7 @@ class _DjangoTask(Definition):
             task_started.send(sender, task_result=result)
             value = self._call(result, job._link.steps)
             if job._link.steps:
+                job._link.steps.finish(None)
                 job._link.steps.check()  # the task may have swallowed a suspension
             value = normalize_json(value)
             data = check_result_size(to_json(value))
@@ -109,13 +109,13 @@ class _DjangoTask(Definition):
         context = [TaskContext(task_result=result)] if result.task.takes_context else []
 
         async def call_and_drain(steps: Steps) -> object:
-            steps.root = asyncio.current_task()
-            steps.plain.note_root()
+            steps.own.note_root()
             try:
                 return await result.task.acall(*context, *result.args, **result.kwargs)
             except BaseException as error:
                 if steps.will_run_again(error):
-                    await steps.busy.adrain(steps.report_wait, False)  # the end of the event loop would cancel them
+                    # The end of the event loop would cancel the steps.
+                    await steps.busy.adrain(steps.root, steps.report_wait, False)
                 raise
 
         try:

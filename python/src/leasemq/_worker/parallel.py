@@ -1,0 +1,122 @@
+"""step.parallel: it runs branches until each has ended or paused, and stores nothing itself."""
+
+import asyncio
+import inspect
+import threading
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from contextvars import Context
+from typing import Any
+
+from .._branches import Branch
+from .._children import Failed
+from .._steps import Exchange, Retrying, Stopped, Suspended, acomplete, complete, running_branch
+from . import djangohooks, process
+from .steprun import admit, is_outside_job
+
+
+class Parallel:
+    """One call of parallel or aparallel."""
+
+    def __init__(self, functions: Mapping[Any, Callable[[], Any]], async_form: str) -> None:
+        self._steps = None if is_outside_job() else admit("step.parallel", async_form)
+        if not isinstance(functions, Mapping) or not all(map(callable, functions.values())):
+            raise self._mistake("it needs a dict of functions without arguments, such as lambdas or functools.partial")
+        if self._steps and process.lacks_step_parallel:
+            raise self._steps.decline("step.parallel needs a leasemq binary of version 0.12 or later")
+        self._functions = dict(functions)
+        caller = self._steps.branch if self._steps else None
+        self._branches = {key: Branch(caller) for key in functions}
+        self._results: dict[Any, Any] = {}
+        self._errors: dict[Any, BaseException] = {}
+
+    def call(self) -> dict[Any, Any]:
+        threads = []
+        try:
+            for key in self._functions:
+                context = self._context_of(key)
+                if djangohooks.is_set_up() and not process.is_serving:  # only this thread has the test's connection
+                    context.run(self._run, key)
+                else:
+                    thread = threading.Thread(target=context.run, args=(self._run_in_thread, key), daemon=True)
+                    thread.start()
+                    threads.append(thread)
+        finally:
+            for thread in threads:
+                thread.join()
+        return complete(self._join())
+
+    async def acall(self) -> dict[Any, Any]:
+        try:
+            async with asyncio.TaskGroup() as group:  # no branch raises, so only the caller's cancellation cancels them
+                for key in self._functions:
+                    group.create_task(self._arun(key), context=self._context_of(key))
+        except asyncio.CancelledError:
+            if self._steps:
+                self._pass_pause_on(self._steps.branch, None)
+                self._steps.note_cancellation("step.aparallel")
+            raise
+        return await acomplete(self._join())
+
+    def _context_of(self, key: object) -> Context:
+        context = process.copy_context()
+        context.run(running_branch.set, (self._steps, self._branches[key]))
+        return context
+
+    def _run_in_thread(self, key: object) -> None:
+        try:
+            self._run(key)
+        finally:
+            djangohooks.close_connections()
+
+    def _run(self, key: object) -> None:
+        with self._keeping_error(key):
+            if inspect.iscoroutine(value := self._functions[key]()):
+                value.close()
+                raise self._mistake(f"the branch {key!r} is an async def: use await step.aparallel(...)")
+            self._results[key] = value
+
+    async def _arun(self, key: object) -> None:
+        with self._keeping_error(key):
+            value = self._functions[key]()
+            self._results[key] = await value if inspect.isawaitable(value) else value
+
+    @contextmanager
+    def _keeping_error(self, key: object) -> Iterator[None]:
+        try:
+            yield
+        except BaseException as error:
+            self._errors[key] = error
+
+    def _mistake(self, text: str) -> BaseException:
+        text = f"step.parallel: {text}"
+        return self._steps.reject(text) if self._steps else TypeError(text)
+
+    def _join(self) -> Exchange[dict[Any, Any]]:
+        errors = {key: self._errors.pop(key) for key in sorted(self._errors, key=str)}  # the same order in each replay
+        unexpected = next((error for error in errors.values() if not isinstance(error, Failed | Stopped)), None)
+        if steps := self._steps:
+            self._pass_pause_on(steps.branch, unexpected)
+            steps.check()
+            steps.branch.unhandled.update(*(branch.unhandled for branch in self._branches.values()))
+        if unexpected is not None:
+            raise unexpected
+        results = {key: self._results[key] for key in self._functions if key in self._results}
+        if not (failures := {key: error for key, error in errors.items() if isinstance(error, Failed)}):
+            return results
+        key, first = next(iter(failures.items()))
+        text = f"{len(failures)} branches have failed: " * (len(failures) > 1) + f"branch {key!r}: {first}"
+        whole = Failed(text, first.step, first.id, first.state, first.error, first.error_type)
+        whole.failures, whole.results = failures, results
+        if steps:
+            yield from steps.deliver_failure(whole.step, whole)
+        raise whole
+
+    def _pass_pause_on(self, caller: Branch, unexpected: BaseException | None) -> None:
+        """A retry overrides a postponement, and both override an error of a branch's code, and that a suspension."""
+        stops = {type(branch.stop()): branch.stop for branch in self._branches.values() if branch.stop}
+        if unexpected is not None and Suspended in stops:
+            stops[Suspended] = lambda: unexpected
+        caller.stop = caller.stop or next(
+            filter(None, (*map(stops.get, (Retrying, Stopped, Suspended)), *stops.values())), None
+        )

@@ -1,0 +1,88 @@
+"""Jobs with steps that the package of 0.11 has suspended, and this package under the binary of 0.11."""
+
+import subprocess
+import sys
+
+from conftest import PATIENCE, ROOT, wait_for
+from test_examples import run
+
+RELEASE = "dc2aa4ee"
+SOURCE = """
+    from leasemq import step
+    app.configure_tasks(concurrency=4, back_off="none")
+
+    def insert() -> None:
+        raise OSError(1062)
+
+    def inspect(run) -> None:
+        try:
+            run("insert", insert)
+        except Exception as error:
+            is_duplicate = error.args[0] == 1062 or run is not step.run
+        step.wait("go", bool)
+        step.run("end", note, "ship" if is_duplicate else "refund")
+
+    @app.task(steps=True)
+    def plain() -> None:
+        inspect(step.run)
+
+    @app.task(steps=True)
+    def with_options() -> None:
+        inspect(step.options(retries=0).run)
+
+    @app.task(steps=True)
+    async def cancelled_branch() -> None:
+        is_resumed = os.path.exists("upgraded")
+
+        async def fulfil() -> None:
+            await step.arun("pack", int)
+            await asyncio.sleep(0 if is_resumed else 3600)
+            await step.arun("ship", note, "ship after the release")
+
+        async def pay() -> None:
+            await asyncio.sleep(3600 if is_resumed else 0)
+            await step.arun("charge", insert)
+
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(fulfil())
+                group.create_task(pay())
+        except* Exception:
+            await step.arun("release", int)
+        await step.await_signal("go", bool)
+"""
+
+
+def test_a_job_that_0_11_has_suspended_finishes_or_is_dead_with_advice(project, sender, tmp_path):
+    run(["git", "-C", ROOT, "archive", "--output", tmp_path / "release.tar", RELEASE, "python/src"])
+    run(["tar", "-xf", "release.tar"], cwd=tmp_path)
+    project.write(SOURCE)
+    jobs = [sender.send("tasks", {}, tag=f"worker.{task}") for task in ("plain", "with_options", "cancelled_branch")]
+    env = project.broker.env | {"PYTHONPATH": str(tmp_path / "python/src")}
+    run([sys.executable, "-m", "leasemq", "worker:app", "--until-empty"], cwd=tmp_path, env=env)
+    (tmp_path / "upgraded").touch()
+    for job in jobs:
+        sender.signal(job, "go", True)
+    assert project.drain() == ["ship"]
+    plain, with_options, cancelled_branch = map(sender.status, jobs)
+    assert (plain.state, with_options.state, cancelled_branch.state) == ("dead", "done", "dead")
+    assert "catch step.Failed" in plain.error
+    assert "0.11 may have cancelled its branch" in cancelled_branch.error
+
+
+def test_a_job_waits_for_a_newer_binary_if_it_needs_one(project, sender):
+    source = """
+    from leasemq import step
+    app.task(name="branches", steps=True)(lambda: step.parallel({}))
+    """
+    project.write(source)
+    job = sender.send("tasks", {}, tag="branches")
+    hide_feature = 'LEASEMQ_WORK_FEATURES=${LEASEMQ_WORK_FEATURES/step_parallel/} exec "$@"'
+    child = ["bash", "-c", hide_feature, "bash", sys.executable, "-m", "leasemq", "worker:app"]
+    work = [project.broker.env["LEASEMQ_BINARY"], "work", "--persistent", "--", *child]
+    project.workers.append(worker := subprocess.Popen(work, cwd=project.directory, env=project.broker.env))
+    wait_for(lambda: "version 0.12 or later" in sender.status(job).error, "the postponement")
+    worker.terminate()
+    worker.wait(PATIENCE)
+    project.start()
+    assert sender.wait(job, timeout=PATIENCE).json() == {}
