@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/storage/retention"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
@@ -82,6 +83,12 @@ func (p *pressureRig) reopen() {
 	p.restart()
 	p.connect()
 	clear(p.sessions)
+}
+
+// stateRetention restarts the broker with a stated age, which keeps it from deleting finished messages early.
+func (p *pressureRig) stateRetention() {
+	p.o.Retention.Age = retention.DefaultAge
+	p.reopen()
 }
 
 // tick lets a second pass, in which the broker does its background work.
@@ -499,6 +506,7 @@ func TestPressureEndsWithAPurge(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		t.Run(fmt.Sprintf("restart=%t", restart), func(t *testing.T) {
 			p := newPressureRig(t, 20*pressureSegment, 0)
+			p.stateRetention()
 			p.addTopic("other")
 			p.fillWithTwoTopics()
 			p.c.ok(protocol.OpPurgeTopic, 0, &protocol.NameRequest{Name: "t"}, nil)
@@ -514,6 +522,7 @@ func TestPressureEndsWithAPurge(t *testing.T) {
 func TestPressureEndsWithTheSettingThatTheRefusalNames(t *testing.T) {
 	t.Parallel()
 	p := newPressureRig(t, 20*pressureSegment, 0)
+	p.stateRetention()
 	p.addTopic("other")
 	if p.fillWithTwoTopics(); !strings.Contains(p.refusal, "--retention-size") {
 		t.Fatalf("the refusal is %q", p.refusal)
@@ -530,6 +539,7 @@ func TestPressureEndsWithTheSettingThatTheRefusalNames(t *testing.T) {
 func TestPressureLetsWorkersUseTheRoomThatNoCopyNeeds(t *testing.T) {
 	t.Parallel()
 	p := newPressureRig(t, 10*pressureSegment, 0)
+	p.stateRetention()
 	for p.send("t", 10, pressureJob{body: 4000, checkpoint: 700}) {
 	}
 	p.wantDrained("t")
@@ -583,6 +593,10 @@ func TestPressureOfRandomLoadsIsWorkedOff(t *testing.T) {
 func workOffRandomLoad(t *testing.T, random *rand.Rand) {
 	diskBytes := 7*pressureSegment + random.Int64N(7*pressureSegment)
 	p := newPressureRig(t, diskBytes, diskBytes/2+random.Int64N(diskBytes))
+	if diskBytes%2 == 0 {
+		p.o.Retention.Bytes = 0
+		p.reopen()
+	}
 	sometimes := func(most int) int { return random.IntN(most) * (random.IntN(3) / 2) }
 	kinds := make([]pressureJob, 1+random.IntN(4))
 	for i := range kinds {

@@ -341,7 +341,7 @@ func TestSettledLogGoesFromAFullDisk(t *testing.T) {
 		t.Run(x.name, func(t *testing.T) {
 			disk := newSmallDisk(unsyncedFS{mmaplog.OS}, 500*segment, 1000*segment)
 			r := newRig(t, func(o *Options) {
-				o.Internal.FS, o.Watermark, o.SegmentBytes, o.Retention.Bytes = disk, 90, segment, x.bytes
+				o.Internal.FS, o.Watermark, o.SegmentBytes, o.Retention = disk, 90, segment, Retention{Age: 72 * time.Hour, Bytes: x.bytes}
 			})
 			c := r.dial()
 			for r.e.Log().Appended() < 4*segment {
@@ -363,7 +363,7 @@ func TestSettledLogGoesFromAFullDisk(t *testing.T) {
 			if n := r.removed(); n > 0 {
 				t.Fatalf("%d segments went though there is room", n)
 			}
-			disk.free.Store(0)
+			disk.free.Store(99 * segment) // a segment below the watermark
 			for range 4 {
 				r.pass(time.Minute)
 			}

@@ -11,7 +11,7 @@ import (
 func TestWatermarkRefusesWithAdviceThatHelps(t *testing.T) {
 	const (
 		mib, gib = 1 << 20, 1 << 30
-		own      = "Free some space, or set the broker's --retention-size so that finished messages are deleted sooner"
+		own      = "Free some space, enlarge the disk, or purge a topic"
 		others   = "of the disk. Free some space, use another disk, or start the broker with --watermark 0"
 	)
 	for _, x := range []struct {

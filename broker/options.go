@@ -133,10 +133,10 @@ func (a Adjustable) forNode() node.Adjustable {
 	}
 }
 
-// Retention says how long the log is kept. The zero value means 72 hours, whatever size that comes to.
+// Retention says how long the log is kept. The zero value means 72 hours, or until the disk needs room.
 type Retention struct {
-	// Age is the age after which messages are deleted, if every group has finished them. 0 selects 72 hours, and a
-	// negative value turns deletion by age off.
+	// Age is the age after which messages are deleted, if every group has finished them. 0 selects 72 hours, and lets
+	// them be deleted early when the disk is nearly full. A negative value turns deletion by age off.
 	Age time.Duration
 	// Bytes is the size of the log above which segments are deleted before they reach Age. If it is set, they are also
 	// deleted early when the disk is nearly full. 0 means no limit.

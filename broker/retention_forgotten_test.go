@@ -242,51 +242,6 @@ func (p *pressureRig) refusalOfSend(c *conn) string {
 	return why.Message
 }
 
-func TestRefusedSendNamesWhatFillsTheDisk(t *testing.T) {
-	t.Parallel()
-	// The commands of the program leasemq make the same requests.
-	unsubscribe := func(p *pressureRig) {
-		p.c.ok(protocol.OpSetFilter, 0, &protocol.SetFilterRequest{Group: "old", Topic: "t", Tags: []string{codec.UnsubscribedTag}}, nil)
-		p.c.reset(&protocol.ResetGroupRequest{Group: "old", Topic: "t", To: protocol.ResetToLatest})
-	}
-	purge := func(p *pressureRig) { p.c.ok(protocol.OpPurgeTopic, 0, &protocol.NameRequest{Name: "typo"}, nil) }
-	for _, retentionBytes := range []int64{0, 8 * pressureSegment} {
-		for command, run := range map[string]func(*pressureRig){
-			"leasemq group unsubscribe old --topic t --yes": unsubscribe,
-			"leasemq topic purge typo --yes":                purge,
-		} {
-			t.Run(fmt.Sprint(command, " ", retentionBytes), func(t *testing.T) {
-				t.Parallel()
-				p := newPressureRig(t, 20*pressureSegment, retentionBytes)
-				p.addTopic("other")
-				p.c.createTopic("typo", 1)
-				filled := "typo"
-				if strings.Contains(command, "group") {
-					filled = "t"
-					p.c.createGroup("old", protocol.GroupRules{})
-					p.c.ok(protocol.OpSubscribe, 0, &protocol.SubscribeRequest{Group: "old", Topic: "t"}, nil)
-				}
-				for p.send("other", 1, pressureJob{body: 100}) && p.send(filled, 50, pressureJob{body: 4000}) {
-					p.workOneSecond("t")
-				}
-				p.tick()
-				if why := p.refusalOfSend(p.c); !strings.HasSuffix(why, command) {
-					t.Fatalf("the refusal is %q", why)
-				}
-				before := p.e.Log().Stats().Segments
-				run(p)
-				if p.e.leader().Kept() != nil {
-					t.Error("the advice has outlived its command")
-				}
-				p.within(60, "a much shorter log", p.tick, func() bool { return p.e.Log().Stats().Segments <= before*2/3 })
-				p.wantSendsToResume()
-				p.wantDrained("t")
-				p.wantDrained("other")
-			})
-		}
-	}
-}
-
 func TestFreeingADiskStopsAtAGroupThatLags(t *testing.T) {
 	t.Parallel()
 	p := newPressureRig(t, 30*pressureSegment, 0)

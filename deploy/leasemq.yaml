@@ -71,7 +71,7 @@
 #segment-size: 32MiB
 
 # how long to keep messages after every group is done with them; 0 keeps them forever. Possible: 0 or more, as 90s,
-# 2h30m or 7d. Default: 72h. SIGHUP
+# 2h30m or 7d. Default: 72h, or less if the disk needs room. SIGHUP
 #retention: 72h
 
 # log size above which done messages are deleted before --retention ends. Possible: 0 or more, as 64MiB or 20GB.

@@ -37,8 +37,9 @@ func defineBrokerFlags(flags *pflag.FlagSet, f *server.Config) {
 			"A single broker's new directory on ext4 or XFS is usually mapped; the broker logs its mode and the reason")
 	flags.Var((*byteSize)(&f.SegmentBytes), "segment-size",
 		"size of each log file; an existing data directory keeps its size (default 32MiB)")
-	durationVar(flags, &f.Retention, "retention", 72*time.Hour,
-		"how long to keep messages after every group is done with them; 0 keeps them forever")
+	flags.Var((*retentionAge)(&f.Retention), "retention",
+		"how long to keep messages after every group is done with them; 0 keeps them forever "+
+			"(default: 72h, or less if the disk needs room)")
 	flags.Var((*byteSize)(&f.RetentionBytes), "retention-size",
 		"log size above which done messages are deleted before --retention ends (default: no limit)")
 	flags.Var((*byteSize)(&f.RetentionHardBytes), "retention-hard-size",
@@ -226,5 +227,27 @@ func (w *watermarkFlag) Set(s string) error {
 		return errors.New("a percentage from 0 to 100, or auto, is needed")
 	}
 	*w = watermarkFlag(n)
+	return nil
+}
+
+// retentionAge is the value of --retention as a broker.Retention.Age: 0 if the setting is absent, and negative for
+// "forever".
+type retentionAge time.Duration
+
+func (*retentionAge) Type() string { return "duration" }
+
+func (r *retentionAge) String() string {
+	if *r == 0 {
+		return ""
+	}
+	return max(time.Duration(*r), 0).String()
+}
+
+func (r *retentionAge) Set(s string) error {
+	var d duration
+	if err := d.Set(s); err != nil {
+		return err
+	}
+	*r = cmp.Or(retentionAge(d), -1)
 	return nil
 }

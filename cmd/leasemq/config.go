@@ -145,7 +145,7 @@ var samples = map[string]string{
 	"node": "a", "cluster": "[a=10.0.0.1:7660, b=10.0.0.2:7660, c=10.0.0.3:7660]",
 	"cluster-listen": "0.0.0.0:7660", "cluster-extra-secret-file": "/etc/leasemq/cluster-extra-secret",
 	"cluster-secret-file": "/etc/leasemq/cluster-secret",
-	"data":                "/var/lib/leasemq", "retention-size": "100GB", "retention-hard-size": "200GB", "http": "127.0.0.1:7652",
+	"data":                "/var/lib/leasemq", "retention": "72h", "retention-size": "100GB", "retention-hard-size": "200GB", "http": "127.0.0.1:7652",
 	"console": "127.0.0.1:7656", "first-user": "admin", "first-user-password-file": "/etc/leasemq/first-user-password",
 	"api": "127.0.0.1:7653", "profile": "127.0.0.1:7654", "trusted-proxy": "127.0.0.1", "api-client-cert": "required",
 }

@@ -40,8 +40,8 @@ group skips all later messages, and its consumers of the topic are refused. Its 
 can only be retried with --to. Other groups are not affected. Without --yes, the command only says how
 many jobs it would drop.
 
-If the group's backlog has filled the disk, the broker frees space within seconds. For that, it deletes
-the oldest finished messages of all topics early, from at most about half of its log.
+If the group's backlog has filled the disk, the broker frees space within seconds. A broker that has
+--retention set also needs --retention-size for that.
 
 The topic stays in the group's list, with the reserved tag filter ` + codec.UnsubscribedTag + `, and does not
 count as unread. To subscribe again, run 'leasemq group filter NAME --topic T --all'. The group may then

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/testing/crashfs"
 	"github.com/leasemq/leasemq/mmaplog"
 )
@@ -151,7 +152,7 @@ func TestCommandInTheErrorOfASendFreesAFullDisk(t *testing.T) {
 			}
 			run("", "pop --topic orders --group billing --until-empty")
 		}
-		const command = "group unsubscribe forgotten --topic mails,orders --yes"
+		const command = "group unsubscribe forgotten --topic orders --yes"
 		if !strings.Contains(refused.stderr, "leasemq "+command) || !strings.Contains(run("", "topic list"), command) {
 			t.Fatalf("the send's error, or the list of topics, lacks the command: %s", refused.stderr)
 		}
@@ -170,7 +171,7 @@ func TestOnlyPopGivesANewGroupAHold(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		b := newBroker(t)
 		at(t, b, "", "group", "create", "created")
-		for group, holdMs := range map[string]string{"created": "-1", "popped": "604800000"} {
+		for group, holdMs := range map[string]string{"created": "-1", "popped": "604800001"} {
 			said := at(t, b, "", "pop", "--topic", "jobs", "--group", group).stderr
 			if strings.Contains(said, "--hold forever") != (group == "popped") {
 				t.Errorf("pop with the group %s says %q", group, said)
@@ -179,5 +180,26 @@ func TestOnlyPopGivesANewGroupAHold(t *testing.T) {
 				t.Errorf("group %s: %s", group, shown)
 			}
 		}
+		isHeld := func() bool {
+			return strings.Contains(at(t, b, "", "group", "show", "-o", "json", "popped").stdout, `"hold_ms":604800001`)
+		}
+		if at(t, b, "", "pop", "--topic", "jobs", "--group", "popped"); !isHeld() {
+			t.Error("another pop has removed the hold")
+		}
+		if _, err := dial(t, b).Register(t.Context(), "popped", client.RegisterOptions{ClientInfo: "a worker"}); err != nil || isHeld() {
+			t.Errorf("a worker's session has not removed the hold: %v", err)
+		}
 	})
+}
+
+func TestOnlyAStatedRetentionHoldsOnAFullDisk(t *testing.T) {
+	for flag, want := range map[string]time.Duration{"--fsync=always": 0, "--retention=72h": 72 * time.Hour, "--retention=0": -1} {
+		t.Run(flag, func(t *testing.T) {
+			simulate(t, func(t *testing.T) {
+				if got := newBroker(t, flag).options.Retention.Age; got != want {
+					t.Errorf("the broker's age is %v, want %v", got, want)
+				}
+			})
+		})
+	}
 }

@@ -26,10 +26,6 @@ const maxSessionLeases = protocol.MaxReclaimReceipts
 // ends such a lease somewhat later than the client assumes, and makes the message ready a second after that.
 const skippedWait = 5 * time.Second
 
-// popHold is the hold of a group that the command creates. Such a group often serves a single look at a topic, and must not
-// keep the log forever.
-const popHold = 7 * 24 * time.Hour
-
 type popFlags struct {
 	topic, group     string
 	max              int
@@ -67,8 +63,8 @@ receives the bytes unchanged.
 
 The command creates the group and the topic if they do not exist, and reports this on standard
 error. A new group starts at the oldest message unless you pass --from. The group keeps its
-positions and rules after the command exits. A new group gets --hold 7d, so retention can delete its
-unfinished jobs after seven days without a consumer.`,
+positions and rules after the command exits. Until a worker joins it, a new group has a --hold of
+seven days. After that time without a consumer, it keeps no jobs in a topic that another group reads.`,
 		Args: noArguments,
 		RunE: a.does(func(ctx context.Context, _ []string) error { return a.runPop(ctx, &f) }),
 	}
@@ -185,15 +181,11 @@ func (a *app) register(ctx context.Context, c *client.Client, f *popFlags) (*cli
 	s, err := c.Register(ctx, f.group, client.RegisterOptions{})
 	if errors.Is(err, client.ErrGroupNotFound) {
 		group := newGroup(ctx, c, f.group, f.from.typed)
-		if c.CreateGroupWith(ctx, f.group, client.GroupOptions{Hold: popHold}) == nil {
-			a.noteFirstUse(group, nil)
-			a.note("leasemq: after 7 days without a consumer, the group can lose its unfinished jobs; "+
-				"to keep them, run: leasemq group update %s --hold forever", f.group)
-			return c.Register(ctx, f.group, client.RegisterOptions{})
-		}
-		// Another command was faster, or the broker explains here why the group cannot be created.
-		if s, err = c.Register(ctx, f.group, client.RegisterOptions{Create: true}); err != nil {
-			a.noteFirstUse(group, err)
+		s, err = c.Register(ctx, f.group, client.RegisterOptions{Create: true}) // the broker sets the hold
+		a.noteFirstUse(group, err)
+		if err == nil {
+			a.note("leasemq: after 7 days without a consumer, the group can lose its jobs in topics that other groups read; "+
+				"to keep them, start its worker or run: leasemq group update %s --hold forever", f.group)
 		}
 	}
 	return s, err

@@ -36,7 +36,7 @@ type Config struct {
 	Fsync, IO          string
 	SegmentBytes       int64
 	SnapshotBytes      int64
-	Retention          time.Duration // 0 keeps messages forever
+	Retention          time.Duration // as broker.Retention.Age
 	RetentionBytes     int64
 	RetentionHardBytes int64
 	Watermark          int // a percentage or broker.AutoWatermark; 0 keeps only the reserve
@@ -87,6 +87,6 @@ func (f *Config) EngineOptions(logger *slog.Logger) broker.Options {
 func (f *Config) adjustable() broker.Adjustable {
 	return broker.Adjustable{
 		Limits: f.Limits, Watermark: cmp.Or(f.Watermark, 100), SnapshotBytes: f.SnapshotBytes,
-		Retention: broker.Retention{Age: cmp.Or(f.Retention, -1), Bytes: f.RetentionBytes, HardBytes: f.RetentionHardBytes},
+		Retention: broker.Retention{Age: f.Retention, Bytes: f.RetentionBytes, HardBytes: f.RetentionHardBytes},
 	}
 }

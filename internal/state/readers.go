@@ -11,13 +11,25 @@ import (
 // ReadByBroadcast in Topic.ReadUpTo says that broadcasting consumers read the topic. They keep no message.
 const ReadByBroadcast = math.MaxUint64
 
-// AwaitsGroup reports whether the messages of the topic with that id must be kept for its first group. That is so for a
-// topic without a group, with three exceptions: a dead-letter topic, which holds only copies, a topic that a broadcast
-// reads, and one that has received nothing since its last group finished all jobs and was deleted.
+// HoldOfPop is the hold, in milliseconds, of a group that "leasemq pop" has created. It lasts a week, and the further
+// millisecond tells it from an operator's hold. When it ends, the group counts as absent.
+const HoldOfPop = 7*24*60*60*1000 + 1
+
+// HasHoldOfPop reports whether the group of the subscription in a slot has HoldOfPop.
+func (st *State) HasHoldOfPop(subSlot uint32) bool {
+	g, _ := st.Sessions.GroupByID(st.Leases.At(subSlot).Group)
+	return g.Rules.HoldMs == HoldOfPop
+}
+
+// AwaitsGroup reports whether the messages of the topic with that id must be kept for its first group.
 func (st *State) AwaitsGroup(topic uint32) bool {
-	if len(st.Leases.SubsOf(topic)) > 0 {
-		return false
-	}
+	return len(st.Leases.SubsOf(topic)) == 0 && st.KeepsForFirstGroup(topic)
+}
+
+// KeepsForFirstGroup reports whether the topic with that id keeps its messages while it has no group. There are three
+// exceptions: a dead-letter topic, which holds only copies, a topic that a broadcast reads, and one that has received
+// nothing since its last group finished all jobs and was deleted.
+func (st *State) KeepsForFirstGroup(topic uint32) bool {
 	slot, ok := st.Topics.WithID(topic)
 	if !ok || st.Topics.HoldsDeadLetters(slot) {
 		return false

@@ -194,7 +194,7 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 	case *codec.Keep:
 		st.Leases.Keep(r, h.LeaseMs)
 	case *codec.Subscribe:
-		st.Leases.Subscribe(r)
+		st.subscribe(r, h.LeaseMs)
 		// Retention must keep the new messages of a group that subscribes without a session. For a group with a
 		// session, which is the only case before format 7, the call does nothing.
 		st.Sessions.HoldAnew(r.Group, h.WallMs)

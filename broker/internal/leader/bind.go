@@ -66,7 +66,7 @@ func (sb *subscriptions) fitStarts(starts []uint64, topicSlot uint32) []uint64 {
 		if i >= len(starts) {
 			starts = append(starts, q.Begin)
 		}
-		starts[i] = min(max(starts[i], q.Begin), q.Next)
+		starts[i] = min(starts[i], q.Next)
 	}
 	return starts
 }
@@ -158,11 +158,10 @@ func (sb *subscriptions) bindAtReset(
 		if err != nil {
 			return nil, 0, err
 		}
-		before := starts[q]
-		starts[q] = max(next, span.Begin)
+		before, after := max(starts[q], span.Begin), max(next, span.Begin)
+		starts[q] = next
 		a.Rows = append(a.Rows, protocol.ResetQueue{
-			Queue: q, Before: before, Next: starts[q],
-			Again: before - min(before, starts[q]), Passed: starts[q] - min(before, starts[q]),
+			Queue: q, Before: before, Next: after, Again: before - min(before, after), Passed: after - min(before, after),
 		})
 	}
 	if r.DryRun {

@@ -84,7 +84,7 @@ func (sb *subscriptions) setFilter(o *request.Request, r *protocol.SetFilterRequ
 	sb.Tx.Append(&codec.Filter{Sub: sub.ID, Filter: filter})
 	sb.bySlot[sub.Slot].gate = sb.Log.Appended()
 	if codec.IsUnsubscribed(filter) {
-		sb.Retention.Dismiss(sub.Group, sb.AnyDiskIsShort())
+		sb.Retention.Dismiss(sub.Group)
 	}
 	sb.shares.RevokeSubscription(sub.Slot)
 	sb.pops.answerWithdrawn(waited)

@@ -140,7 +140,7 @@ func (ad *admin) deleteGroup(o *request.Request, r *protocol.NameRequest) {
 	subs := slices.Clone(ad.State.Leases.SubsOfGroup(g.ID))
 	ad.noteFinishedTopics(subs)
 	ad.Tx.Append(&codec.Group{Op: codec.OpDelete, ID: g.ID, Name: []byte(r.Name)})
-	ad.Retention.Dismiss(g.ID, ad.AnyDiskIsShort())
+	ad.Retention.Dismiss(g.ID)
 	ad.keys.ForgetGroup(g.ID)
 	delete(ad.Measures.Groups, g.ID)
 	ad.Tasks.Forget(g.ID, 0)

@@ -1,6 +1,8 @@
 package leader
 
 import (
+	"slices"
+
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/internal/state"
@@ -52,17 +54,26 @@ func (ad *admin) hasFinished(subSlot, topicSlot uint32) bool {
 	return true
 }
 
-// explainFullDisk extends the refusal of a send with the group or topic that keeps the log.
+// explainFullDisk extends the refusal of a send with what keeps the log.
 func (ld *Leader) explainFullDisk(o *request.Request) {
-	k := ld.Retention.Kept()
-	if k == nil || k.Topics == nil {
-		return
-	}
-	why := k.Why
-	for _, topic := range k.Topics {
-		if !request.MaySee(o.User, protocol.NamesOfTopics, topic) || k.Group != "" && !request.MaySee(o.User, protocol.NamesOfGroups, k.Group) {
+	var why string
+	switch k := ld.Retention.Kept(); {
+	case k != nil && k.Advice != "":
+		why = k.Advice
+		if !maySeeAll(o, protocol.NamesOfTopics, k.AllTopics) || !maySeeAll(o, protocol.NamesOfGroups, k.AllGroups) {
 			why = "the log is kept for unfinished jobs that this user may not see. To find them, an operator can run: leasemq topic list"
 		}
+		if !ld.Policy.Load().DeletesEarly() {
+			why = "--retention keeps even dropped jobs unless --retention-size is set, and that " + why
+		}
+	case ld.Retention.AwaitsStandby():
+		why = "finished messages are kept for a standby that is behind. Let it catch up, or stop it"
+	default:
+		return
 	}
 	o.Refuse(o.Status, o.Why.Detail, o.Why.Message+". Note that "+why)
+}
+
+func maySeeAll(o *request.Request, of protocol.NamesOf, names []string) bool {
+	return !slices.ContainsFunc(names, func(name string) bool { return !request.MaySee(o.User, of, name) })
 }

@@ -96,7 +96,7 @@ func (ss *sessions) register(o *Request) {
 		o.Refused(o.NotCreated(protocol.NamesOfGroups, r.Group))
 		return
 	case !ok:
-		if o.Refused(ss.admin.createGroup(r.Group, protocol.GroupRules{})) {
+		if o.Refused(ss.admin.createGroup(r.Group, rulesAtFirstUse(r))) {
 			return
 		}
 		g, _ = ss.State.Sessions.GroupNamed(r.Group)
@@ -148,6 +148,7 @@ func (ss *sessions) register(o *Request) {
 		}
 		ss.endSession(old.ID, cause)
 	}
+	ss.admin.endHoldOfPop(&g, r)
 	s := ss.startSession(g.ID, r, o.User)
 	ss.leases.reclaim(o, &s, r.ReclaimMs)
 	ss.describeSession(o, &s)

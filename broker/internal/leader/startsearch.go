@@ -35,10 +35,10 @@ func (ps *pops) startsOf(at subscriptionStart, topicSlot uint32) (starts []uint6
 	starts = make([]uint64, len(spans))
 	for i, q := range spans {
 		switch {
+		case at.ms == 0 && !at.latest:
+			starts[i] = 0 // includes the copies below q.Begin, if the group inherits them
 		case at.latest, q.Begin == q.Next, at.ms > ps.StampMs():
 			starts[i] = q.Next
-		case at.ms == 0:
-			starts[i] = q.Begin
 		default:
 			return nil
 		}

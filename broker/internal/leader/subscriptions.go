@@ -7,6 +7,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -176,7 +177,8 @@ func (sb *subscriptions) tooManyCursors() error {
 	return node.AtLimit("cursors, one for each queue and group that reads it", "cursors", sb.Limits.Cursors)
 }
 
-// subscribe appends a new subscription of a group to a topic.
+// subscribe appends a new subscription of a group to a topic. A start below the beginning of its queue is raised to it,
+// unless the group inherits the copies there.
 func (sb *subscriptions) subscribe(group, topicSlot uint32, filter, starts []uint64) (lease.Sub, error) {
 	if sb.State.Leases.Cursors()+len(starts) > sb.Limits.Cursors {
 		return lease.Sub{}, sb.tooManyCursors()
@@ -187,6 +189,13 @@ func (sb *subscriptions) subscribe(group, topicSlot uint32, filter, starts []uin
 	rec := codec.Subscribe{
 		Sub: sb.State.Leases.NextID(), Group: group,
 		Topic: sb.State.Topics.At(topicSlot).ID, Filter: filter, Starts: starts,
+	}
+	g, _ := sb.State.Sessions.GroupByID(group)
+	inherits := !g.Rules.Assigned && sb.Journal.Format() >= state.InheritFormat && sb.State.HasCopiesToInherit(rec.Topic)
+	for i, q := range sb.State.Topics.QueuesOf(topicSlot) {
+		if !inherits || sb.State.Topics.CopiesBelowBegin(q) == 0 {
+			starts[i] = max(starts[i], sb.State.Topics.Queue(q).Begin)
+		}
 	}
 	sb.Tx.Append(&rec)
 	sub, _ := sb.State.Leases.Find(group, rec.Topic)

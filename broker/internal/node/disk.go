@@ -89,6 +89,18 @@ func (nd *Node) lockedDisk() *budget.Disk {
 // KeepFloor sets the room that clients must leave to retention. It needs no lock.
 func (nd *Node) KeepFloor(bytes int64) { nd.disk.floor.Store(bytes) }
 
+// PeersSpare implements budget.Keeper.
+func (nd *Node) PeersSpare() (spare []int64) {
+	if q := nd.Options.Quorum; q != nil {
+		first, end := nd.Log.First()-mmaplog.FirstPosition, nd.Log.AllocatedEnd()
+		for _, d := range q.Peers().Disks {
+			toDelete, toStore := first-min(d.First, first), end-min(d.End, end)
+			spare = append(spare, min(d.SpareBytes, budget.Unlimited)+int64(toDelete)-int64(toStore))
+		}
+	}
+	return spare
+}
+
 // keepWholeFloor protects the floor until retention has examined the oldest segment. It takes the lock.
 func (nd *Node) keepWholeFloor() {
 	if d := nd.lockedDisk(); !d.HasLostFloor(d.Segment) {
@@ -139,7 +151,7 @@ func (nd *Node) checkDiskFor(need journal.Need) error {
 }
 
 func (nd *Node) freeSpaceAdvice() string {
-	if nd.Policy.Load().Bytes > 0 {
+	if nd.Policy.Load().DeletesEarly() {
 		return "Free some space, enlarge the disk, or purge a topic"
 	}
 	return "Free some space, or set the broker's --retention-size so that finished messages are deleted sooner"
@@ -200,14 +212,13 @@ func (nd *Node) releaseForSegment() bool {
 	return ok
 }
 
-// SpareBytes returns how much more of the disk can be used before sends are refused. It takes the lock.
+// SpareBytes returns how much more of the disk can be used before sends are refused. It is negative if that much is
+// missing. It takes the lock.
 func (nd *Node) SpareBytes() int64 {
 	if !nd.checksDisk() {
 		return math.MaxInt64
 	}
-	nd.Lock()
-	defer nd.Unlock()
-	return nd.spareFor(journal.ForMessages)
+	return nd.lockedDisk().Spare(journal.ForMessages)
 }
 
 // spareFor is budget.Disk.Spare, but returns 0 instead of a negative or unknown result. It needs the lock.

@@ -38,7 +38,7 @@ func (nd *Node) CheckRoomForPop(grant journal.Need, jobs, bytes int) error {
 	}
 	advice := fmt.Sprintf("Pop %d or more jobs at once, for example with more workers in one consumer or a larger prefetch",
 		budget.LargePopJobs)
-	if nd.Policy.Load().Bytes <= 0 {
+	if !nd.Policy.Load().DeletesEarly() {
 		advice += ", and set the broker's --retention-size so that finished messages are deleted"
 	}
 	return &protocol.RequestError{Status: protocol.StoreFull, Detail: uint64(lack),

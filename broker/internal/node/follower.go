@@ -22,6 +22,8 @@ const (
 	roomPause = time.Millisecond
 	// followerPause is the time between two passes of a follower's background work.
 	followerPause = time.Second
+	// tightDiskPause replaces it on a disk that is mostly full, where the leader's deletions must be followed quickly.
+	tightDiskPause = followerPause / 10
 	// timerSlice is how many lease timers a follower runs in one hold of the lock.
 	timerSlice = 4096
 )
@@ -292,6 +294,9 @@ func (f *follower) pass(run background.Run) time.Duration {
 	if err != nil && run.Current() && f.Ctx.Err() == nil && !errors.Is(err, quorum.ErrClosing) {
 		f.Logger.Error("a follower cannot take a snapshot or delete old segments, and will try again", "error", err)
 		return 10 * followerPause
+	}
+	if f.SpareBytes() < f.logBytes()/2 {
+		return tightDiskPause
 	}
 	return followerPause
 }

@@ -24,7 +24,6 @@ func (nd *Node) setAdjustable(a Adjustable) {
 	if a.SnapshotBytes <= 0 {
 		a.SnapshotBytes = defaultSnapshotBytes
 	}
-	a.Retention.Age = cmp.Or(a.Retention.Age, retention.DefaultAge)
 	nd.Policy.Store(&a.Retention)
 	nd.watermark.Store(int64(cmp.Or(a.Watermark, AutoWatermark)))
 	nd.snapshotBytes.Store(a.SnapshotBytes)
@@ -61,7 +60,7 @@ type (
 	BootClock = journal.BootClock
 )
 
-// Retention says how long the log is kept. The zero value keeps it for 72 hours, without a size limit.
+// Retention says how long the log is kept. The zero value keeps it for 72 hours, or until the disk needs room.
 type Retention = retention.Policy
 
 // Adjust applies new settings, as Engine.Adjust of package broker describes. It takes the lock.

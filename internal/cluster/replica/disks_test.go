@@ -131,7 +131,7 @@ func TestStalledDiskHoldsUpNobody(t *testing.T) {
 }
 
 func TestFullDisks(t *testing.T) {
-	tell(t, func(c *cluster) { c.options.Watermark = 90 }, func(t *testing.T, s *story) {
+	tell(t, func(c *cluster) { c.options.Watermark, c.options.Retention.Age = 90, time.Hour }, func(t *testing.T, s *story) {
 		s.send("first")
 		time.Sleep(2 * time.Second)
 		s.first.fillUp()
@@ -289,5 +289,23 @@ func TestPeerThatLacksDescriptorsReportsNoDamage(t *testing.T) {
 		}
 		good.disk.SetFault(nil)
 		s.eventually("the message is delivered", time.Minute, func() bool { return bodies(s.pop(session)) == "precious" })
+	})
+}
+
+// Only one follower has a small disk, and it deletes only what the leader deletes.
+func TestFinishedMessagesMakeRoomOnTheSmallestDisk(t *testing.T) {
+	t.Parallel()
+	tell(t, func(c *cluster) { c.options.Watermark = 90 }, func(t *testing.T, s *story) {
+		small := s.others(s.first)[0]
+		diskBytes := 32 * s.options.SegmentBytes
+		small.disk.SetSpace(diskBytes)
+		for range diskBytes * 3 / 2 / (100 << 10) {
+			if s.fill(100); small.metric("disk_left") == 0 {
+				t.Fatalf("the follower refuses sends after the leader has deleted %d segments", s.first.metric("log_segments_removed"))
+			}
+		}
+		if left, _, _ := small.disk.Space(""); left > diskBytes/2 {
+			t.Errorf("%d of the follower's %d bytes are free, so more was deleted than needed", left, diskBytes)
+		}
 	})
 }

@@ -98,6 +98,13 @@ func (n *instance) Peers() quorum.Peers {
 		}
 		if got != nil && time.Since(got.arrived) < reportLifetime && (got.SpareBytes > 0 || got.SoonShort) {
 			peers.SpareBytes = min(peers.SpareBytes, got.SpareBytes)
+			if got.Log != nil {
+				disk := quorum.PeerDisk{SpareBytes: got.SpareBytes, First: got.Log.First, End: got.Log.End}
+				if got.DiskIsShort {
+					disk.SpareBytes = min(disk.SpareBytes, 0)
+				}
+				peers.Disks = append(peers.Disks, disk)
+			}
 		}
 	}
 	return peers
@@ -232,6 +239,8 @@ func settingsOf(o *broker.Options) *settings {
 	}
 	if o.Retention.Age < 0 {
 		s["--retention"] = "forever"
+	} else if o.Retention.Age == retention.DefaultAge { // unlike the default, it holds on a full disk
+		s["--retention"] += ", stated"
 	}
 	for _, name := range broker.LimitNames() {
 		if _, usual, _ := broker.LimitBounds(name); name != "unread" { // that one depends on the machine's memory

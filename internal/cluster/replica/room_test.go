@@ -243,6 +243,7 @@ func TestLargePopsDrainWhatSinglePopsCannot(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			tell(t, func(c *cluster) {
 				withWatermark(retentionBytes)(c)
+				c.options.Retention.Age = time.Hour
 				c.options.Internal.Verify, c.options.SegmentBytes, c.options.SnapshotBytes = false, 256<<10, 1<<20
 				for _, x := range c.nodes {
 					x.disk.SetSpace(3 << 20)
@@ -285,7 +286,7 @@ func TestLargePopsDrainWhatSinglePopsCannot(t *testing.T) {
 				}
 				for _, x := range s.nodes {
 					x.replica.Adjust(broker.Adjustable{
-						Watermark: 90, SnapshotBytes: s.options.SnapshotBytes, Retention: broker.Retention{Bytes: 1 << 30},
+						Watermark: 90, SnapshotBytes: s.options.SnapshotBytes, Retention: broker.Retention{},
 					})
 				}
 				s.eventually("the backlog is drained", 2*time.Minute, func() bool { _ = pop(64); return left == 0 })
@@ -293,6 +294,34 @@ func TestLargePopsDrainWhatSinglePopsCannot(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestCommandsInARefusalFreeFullDisksUnderTheNextLeader(t *testing.T) {
+	t.Parallel()
+	tell(t, withSmallDisks(16, 0), func(t *testing.T, s *story) {
+		forgotten := []string{"a", "b"}
+		for _, name := range forgotten {
+			must(t, s.CreateTopicWith(s.ctx, name, client.TopicOptions{Queues: 1}))
+		}
+		s.createFiller()
+		for accepted := true; accepted; accepted = s.sendIfRoom("a", 1) {
+			for s.sendIfRoom("a", 5) && s.sendIfRoom("b", 5) && s.sendIfRoom("filler", 10) {
+			}
+			time.Sleep(10 * time.Second)
+		}
+		_, refusal := s.producer.Send(s.ctx, &client.Message{Topic: topic})
+		for _, name := range forgotten {
+			if refusal == nil || !strings.Contains(refusal.Error(), "leasemq topic purge "+name+" --yes") {
+				t.Fatalf("a send has the result %v", refusal)
+			}
+			must(t, admin.PurgeTopic(s.ctx, s.Client, name))
+		}
+		leader := s.awaitLeader()
+		leader.kill()
+		s.awaitSuccessor(leader)
+		leader.start()
+		s.awaitSendsAreAccepted()
+	})
 }
 
 // withSmallDisks gives each node a disk of so many segments.

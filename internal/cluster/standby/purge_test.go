@@ -10,6 +10,8 @@ import (
 	"github.com/leasemq/leasemq/broker"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/admin"
+	"github.com/leasemq/leasemq/internal/admin/backup"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -103,6 +105,47 @@ func TestAbsentStandbyFillsNoDisk(t *testing.T) {
 				t.Fatalf("the source keeps %d bytes of log", kept)
 			}
 		}
+	})
+}
+
+func TestFinishedJobsOfTenTimesTheDiskStopNoSenderStandbyOrBackup(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		const diskBytes, jobBytes, jobsPerRound = 64 * testSegmentBytes, 8 << 10, 8
+		onSmallDisk := func(o *broker.Options) { o.Internal.FS = smallDisk{mmaplog.OS, o.Dir, diskBytes} }
+		source, saved := newSite(t, onSmallDisk), testdir.New(t)
+		standby := startStandby(source, testdir.New(t), onSmallDisk)
+		standby.catchUp()
+		producer := source.Producer(client.ProducerOptions{Create: true, Compression: client.CompressNone})
+		send := func() {
+			for range jobsPerRound {
+				_, err := producer.Send(t.Context(), &client.Message{Topic: "t", Body: make([]byte, jobBytes)})
+				must(t, err)
+			}
+		}
+		for round := range 10 * diskBytes / jobBytes / jobsPerRound {
+			send()
+			source.work(jobsPerRound)
+			time.Sleep(250 * time.Millisecond)
+			if why := source.engine.SendsRefused(); why != "" {
+				t.Fatalf("after round %d: %s", round, why)
+			}
+			if round%100 == 0 { // the previous backup ends in log that is gone
+				_, err := backup.ToDirectory(t.Context(), source.Client, saved, backup.Options{})
+				must(t, err)
+			}
+		}
+		send()
+		_, err := backup.ToDirectory(t.Context(), source.Client, saved, backup.Options{})
+		must(t, err)
+		standby.catchUp()
+		standby.stop()
+		source.stop()
+		promoted, _ := promote(t, standby.dir)
+		wantJobs(t, promoted, jobsPerRound)
+		restored := filepath.Join(testdir.New(t), "data")
+		_, err = backup.FromDirectory(t.Context(), saved, restored, nil)
+		must(t, err)
+		wantJobs(t, startSite(t, restored), jobsPerRound)
 	})
 }
 

@@ -8,6 +8,9 @@ import "time"
 type Keeper interface {
 	// Disk describes the disk. It must be called under the journal lock.
 	Disk() Disk
+	// PeersSpare returns the result of Disk.Spare for sends on each other node of a cluster, once that node has stored
+	// and deleted the same segments as this one. It needs no lock.
+	PeersSpare() []int64
 	// KeepFloor sets Disk.Floor. It needs no lock.
 	KeepFloor(bytes int64)
 }
@@ -36,6 +39,8 @@ type Terms struct {
 	Pays bool
 	// MaxNeeded is how many bytes of the log may be needed for a round of copying through all of it to pay, or 0.
 	MaxNeeded int64
+	// AtFloor says that consumers have used up nearly all of their room.
+	AtFloor bool
 
 	lost     bool // the room is already too small for the copies
 	lendable bool // consumers have no other room
@@ -89,6 +94,7 @@ func (p *Passes) Begin(d Disk, log Log, now time.Duration) Terms {
 		copies := log.OldestBytes()
 		t.Floor = min(4*copies, d.Segment)
 		atFloor = d.workRoom(t.Floor) < d.Segment/8
+		t.AtFloor = atFloor
 		// Above the floor, it is cheaper to let consumers finish the segment.
 		t.Pays = atFloor && copies <= min(d.Segment/2, d.Room()-d.Acks)
 		if now >= p.freedAt {

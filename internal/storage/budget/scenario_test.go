@@ -27,6 +27,7 @@ const mib = 1 << 20
 //	writes                                         prints the classes of writes that are refused, and the limits
 //	reserve                                        prints how the reserve changes
 //	pass [first oldest histories] [messages=N] [second=N]   prints the terms of a pass of retention
+//	headroom [peer] [second=N]                     prints whether finished messages must make room; peer is another node's spare
 //	pop jobs=N job-bytes=N backlog=N               prints whether a pop of that size is allowed
 //	parents suspended=N                            prints whether new jobs with steps may begin
 //	work seconds=N succeed=0|1 first-retried=0|1   makes 100 pops of 10 jobs per second, and prints the deliveries
@@ -55,6 +56,7 @@ func TestScenarios(t *testing.T) {
 type scenario struct {
 	values   map[string]int64
 	passes   Passes
+	headroom Headroom
 	waste    Waste
 	attempts Attempts
 	nowMs    int64
@@ -85,6 +87,15 @@ func (s *scenario) run(command string) string {
 		}, time.Duration(v["second"])*time.Second)
 		return fmt.Sprintf("floor %d, or %d if declined; segment pays: %t; a round pays up to %d",
 			terms.FloorAfter(false)/mib, terms.FloorAfter(true)/mib, terms.Pays, terms.MaxNeeded/mib)
+	case "headroom":
+		var peers []int64
+		if _, ok := v["peer"]; ok {
+			peers = append(peers, s.size("peer"))
+		}
+		if lack, short := s.headroom.Lack(&d, peers, time.Duration(v["second"])*time.Second); short {
+			return fmt.Sprintf("short; sends lack %d", lack/mib)
+		}
+		return "enough"
 	case "pop":
 		pop := Pop{Jobs: v["jobs"], JobBytes: v["jobs"] * v["job-bytes"], LogBytes: 250, Backlog: v["backlog"]}
 		return fmt.Sprintf("allowed: %t", d.LackForPop(pop) == 0)

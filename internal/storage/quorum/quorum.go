@@ -100,7 +100,8 @@ type Store interface {
 	DiskIsShort() bool
 	// HasRoomForResults reports whether the disk can take results without using the space that acks need.
 	HasRoomForResults() bool
-	// SpareBytes returns how much more of the disk can be used before it is short.
+	// SpareBytes returns how much more of the disk can be used before it is short. It is negative if that much is
+	// missing.
 	SpareBytes() int64
 	// GrowthBytes returns the total size of the segments that the disk still has space for.
 	GrowthBytes() int64
@@ -134,6 +135,14 @@ type FollowerDisks struct {
 type Peers struct {
 	// SpareBytes is the least Store.SpareBytes of the members that answer.
 	SpareBytes int64
+	// Disks describes the disks of those members.
+	Disks []PeerDisk
+}
+
+// PeerDisk describes the disk of another member.
+type PeerDisk struct {
+	SpareBytes int64  // its Store.SpareBytes, but at most 0 if it refuses sends
+	First, End uint64 // the positions at which its segment files begin and end
 }
 
 // StateCheck is a hash of the state at an entry. All nodes hash their states at the same entries.

@@ -1,6 +1,7 @@
 package retention
 
 import (
+	"slices"
 	"time"
 
 	"github.com/leasemq/leasemq/internal/storage/journal"
@@ -19,10 +20,20 @@ func graceMs(holdMs int64) int64 { return min(holdMs/7, IdleGraceMs) }
 // clock idleMs.
 type idleWarning struct{ idleMs, atMs int64 }
 
-// holdsData reports whether retention must keep a group's unfinished and unread messages. That is so while the group
-// has a session, during its hold after the last session, and until the grace after its warning has passed. It is also
-// so while deletion by age is paused after a jump of the clock.
-func (r *Retention) holdsData(tx *journal.Tx, group uint32) bool {
+// holdsData reports whether retention must keep the unfinished and unread messages of the subscription in slot. A group
+// whose state.HoldOfPop has ended counts as absent, so a topic with only such groups keeps them for its first group.
+func (r *Retention) holdsData(tx *journal.Tx, slot uint32) bool {
+	st, sub := tx.State, tx.State.Leases.At(slot)
+	if r.isWithinHold(tx, sub.Group) {
+		return true
+	}
+	isPresent := func(slot uint32) bool { return !st.HasHoldOfPop(slot) || r.isWithinHold(tx, st.Leases.At(slot).Group) }
+	return !slices.ContainsFunc(st.Leases.SubsOf(sub.Topic), isPresent) && st.KeepsForFirstGroup(sub.Topic)
+}
+
+// isWithinHold reports whether a group has a session, its hold after the last session lasts, or the grace after its
+// warning does. It is also true while deletion by age is paused after a jump of the clock.
+func (r *Retention) isWithinHold(tx *journal.Tx, group uint32) bool {
 	g, ok := tx.State.Sessions.GroupByID(group)
 	if !ok {
 		return false
@@ -40,7 +51,7 @@ func (r *Retention) holdsData(tx *journal.Tx, group uint32) bool {
 // order, until visit returns false. These are all unfinished messages if the group holds data, and otherwise only those
 // that outlast its hold.
 func (r *Retention) eachKept(tx *journal.Tx, slot uint32, queue uint16, from, end uint64, visit func(offset uint64) bool) {
-	if r.holdsData(tx, tx.State.Leases.At(slot).Group) {
+	if r.holdsData(tx, slot) {
 		tx.State.Leases.UnsettledBetween(slot, queue, from, end, visit)
 		return
 	}

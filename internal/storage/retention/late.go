@@ -51,7 +51,7 @@ func (s *segment) findLateRanges(aged bool) error {
 	// awaited holds the topics whose late messages keepUnread judges together with the messages before them.
 	awaited := map[uint32]bool{}
 	// Messages that became visible at or after this time have not expired.
-	visibleMs := s.r.Journal.WallMs(s.r.Clock.Mono()) - s.r.Policy.Age.Milliseconds()
+	visibleMs := s.r.Journal.WallMs(s.r.Clock.Mono()) - s.r.Policy.age().Milliseconds()
 	s.r.Hold(func(tx *journal.Tx) {
 		s.moves = tx.State.Leases.Moves()
 		tx.State.Delayed.Late(s.first, func(topic uint32, queue uint16, end uint64, firedMs int64) {
@@ -106,7 +106,7 @@ func (s *segment) slowestCursor(tx *journal.Tx, r *queueRange) uint64 {
 	}
 	next := r.end
 	for _, slot := range tx.State.Leases.SubsOf(r.Topic) {
-		if s.r.holdsData(tx, tx.State.Leases.At(slot).Group) {
+		if s.r.holdsData(tx, slot) {
 			next = min(next, tx.State.Leases.Position(slot, r.Queue).Next)
 		}
 	}
@@ -170,7 +170,7 @@ func (s *segment) neededOffsets(r *queueRange) (offsets []uint64, scan, ok bool)
 		next = s.slowestCursor(tx, r)
 		for _, slot := range tx.State.Leases.SubsOf(r.Topic) {
 			sub := tx.State.Leases.At(slot)
-			if s.r.holdsData(tx, sub.Group) {
+			if s.r.holdsData(tx, slot) {
 				s.checkedSubs[sub.ID] = true
 			}
 			s.r.eachKept(tx, slot, r.Queue, r.from, r.end, func(offset uint64) bool {
@@ -306,7 +306,7 @@ func (s *segment) lateChanged(tx *journal.Tx) (changed bool) {
 		topic = s.lateRanges[i].Topic
 		for _, slot := range tx.State.Leases.SubsOf(topic) {
 			sub := tx.State.Leases.At(slot)
-			changed = changed || !s.checkedSubs[sub.ID] && s.r.holdsData(tx, sub.Group)
+			changed = changed || !s.checkedSubs[sub.ID] && s.r.holdsData(tx, slot)
 		}
 	}
 	return changed

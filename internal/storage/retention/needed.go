@@ -23,6 +23,8 @@ type unfinishedSize struct {
 	bytes int64  // total size of the records that must be kept
 	at    uint64 // end of the log at the measurement
 	count int    // number of unfinished messages of all groups, including dead letters
+	// staleMs is the lease clock from which a nearly full disk, on which the log does not grow, is measured again.
+	staleMs int64
 }
 
 // measureBatch is the most offsets of one group that are listed in one hold of the journal lock.
@@ -78,19 +80,22 @@ func (s *segment) measureIfStale() error {
 	})
 	u := &r.unfinished
 	grown := r.log.Appended() - u.at
-	if changed := max(count-u.count, u.count-count); changed > u.count/8 || grown > uint64(r.log.Stats().Segments)*r.Journal.SegmentBytes()/8 {
+	nowMs, began := r.Journal.Lease.Now(), r.Clock.Mono()
+	stale := (s.diskLow || s.needsRoom) && nowMs >= u.staleMs
+	if changed := max(count-u.count, u.count-count); stale || changed > u.count/8 || grown > uint64(r.log.Stats().Segments)*r.Journal.SegmentBytes()/8 {
 		end := r.log.Appended()
 		bytes, err := s.measure()
 		if err != nil {
 			return err
 		}
-		*u = unfinishedSize{bytes, end, count}
+		*u = unfinishedSize{bytes, end, count, nowMs + r.restAfterMs(began)}
 	}
 	return nil
 }
 
 // measure returns the total size of the records of all unfinished messages that must be kept.
 func (s *segment) measure() (bytes int64, err error) {
+	s.r.eachCopyLeftBehind(func(_ uint32, _ uint64, size int64) { bytes += size })
 	for _, q := range s.r.unfinishedQueues() {
 		for from, more := uint64(0), true; more; {
 			var sum int64

@@ -5,18 +5,40 @@ import (
 	"slices"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/internal/storage/journal"
 )
 
 // awaitsGroup reports whether the messages of a topic must be kept although it has no group. Unlike an expired segment,
-// one that is deleted early must not take the copies in a dead-letter topic with it.
+// one that is deleted early keeps the copies in a dead-letter topic if it can.
 func (s *segment) awaitsGroup(tx *journal.Tx, topic uint32) bool {
-	if s.early && len(tx.State.Leases.SubsOf(topic)) == 0 {
+	if s.early && !s.dropsDeadCopies && len(tx.State.Leases.SubsOf(topic)) == 0 {
 		if slot, ok := tx.State.Topics.WithID(topic); ok && tx.State.Topics.HoldsDeadLetters(slot) {
+			s.keptDeadCopies = true
 			return true
 		}
 	}
 	return tx.State.AwaitsGroup(topic)
+}
+
+// eachCopyLeftBehind calls visit, under the journal lock, with the topic and the size of each copy that a deleted group has
+// left to the next one.
+func (r *Retention) eachCopyLeftBehind(visit func(topic uint32, position uint64, bytes int64)) {
+	topics := map[uint32]bool{}
+	r.eachQueue(func(tx *journal.Tx, q queueRange) {
+		slot, _ := tx.State.Topics.QueueSlot(q.Topic, q.Queue)
+		if tx.State.Topics.CopiesBelowBegin(slot) > 0 && tx.State.AwaitsGroup(q.Topic) && tx.State.HasCopiesToInherit(q.Topic) {
+			topics[q.Topic] = true
+		}
+	})
+	if len(topics) == 0 {
+		return
+	}
+	r.eachCopy(func(tx *journal.Tx, m state.CopiedMessage) {
+		if topics[m.Topic] && !isVisible(tx, m.MessageName) {
+			visit(m.Topic, m.Entry.Position, int64(codec.Padded(int(m.Entry.Size))))
+		}
+	})
 }
 
 // DeletedUnread returns how many messages that waited for the first group of their topic have been deleted by limits

@@ -21,6 +21,7 @@ import (
 // outcomes describes the outcomes in a part of the log.
 type outcomes struct {
 	bytes       uint64    // an estimate, which includes the steps of unfinished jobs
+	results     uint64    // the part of bytes that results take
 	before      queueEnds // the messages that can have attempts in that part
 	keepSegment bool      // they prevent the deletion of their segment
 }
@@ -55,14 +56,15 @@ func (r *Retention) measureOutcomes(first, end uint64, before queueEnds) outcome
 	r.eachResult(first, end, func(position uint64) bool { results.add(position); return true })
 	r.eachPastHistory(first, end, before, func(m *lease.NotedMessage) bool { histories.add(*m); return true })
 	reader := history.Reader{Log: r.log}
-	bytes := results.total(func(position *uint64) int {
+	resultBytes := results.total(func(position *uint64) int {
 		h, _ := r.log.ReadHeader(*position) // an unreadable record is not copied
 		return int(h.Length)
-	}) + histories.total(func(m *lease.NotedMessage) int {
+	})
+	historyBytes := histories.total(func(m *lease.NotedMessage) int {
 		record, _ := readHistory(&reader, m, codec.MaxAttempts)
 		return codec.HeaderBytes + len(record.Append(nil))
 	})
-	return outcomes{bytes: bytes + uint64(r.stepBytes(first, end)), before: before}
+	return outcomes{bytes: resultBytes + historyBytes + uint64(r.stepBytes(first, end)), results: resultBytes, before: before}
 }
 
 // eachResult calls visit, without the lock, with the position of each result in the log range [first, end), until visit

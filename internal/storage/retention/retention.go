@@ -6,10 +6,10 @@
 // Segments are deleted oldest first. The oldest one is deleted when all of these conditions are met:
 //
 //   - Two snapshots cover its records (journal.Journal.Covered).
-//   - Its messages are older than [Policy.Age], or the log exceeds [Policy.Bytes] or the space on the disk, or purges,
-//     deletions and limits of topics have left few or none of its messages (sparse.go).
+//   - Its messages are older than [Policy.Age], or the log exceeds [Policy.Bytes], or a disk needs room (early.go), or
+//     purges, deletions and limits of topics have left few or none of its messages (sparse.go).
 //   - Every group that holds data has received its messages, and none waits for the first group of its topic, except for
-//     a few that can be copied forward (unread.go, inplace.go). Otherwise the largest backlog is reported (kept.go).
+//     a few that can be copied forward (unread.go, inplace.go). Otherwise the backlogs are reported (kept.go).
 //
 // A group holds data forever, unless its rule HoldMs limits the time without a session. The operator is warned before
 // that period ends (groups.go). Above [Policy.HardBytes], the oldest segment is deleted even if a group
@@ -56,10 +56,10 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// Policy determines how long the log is kept. The zero value keeps it for 72 hours, whatever its size.
+// Policy determines how long the log is kept. The zero value keeps it for 72 hours, or until the disk needs room.
 type Policy struct {
-	// Age is the age after which messages are deleted, if every group has finished them. 0 selects DefaultAge, and a
-	// negative value turns deletion by age off.
+	// Age is the age after which messages are deleted, if every group has finished them. 0 selects DefaultAge, and lets
+	// them be deleted early when the disk is nearly full. A negative value turns deletion by age off.
 	Age time.Duration
 	// Bytes is the size of the log above which segments are deleted before they reach Age. If it is set, they are also
 	// deleted early when the disk is nearly full. 0 means no limit.
@@ -67,6 +67,9 @@ type Policy struct {
 	// HardBytes is the size of the log above which segments are deleted even if a group needs them. 0 means no limit.
 	HardBytes int64
 }
+
+// age returns Age, or its default.
+func (p *Policy) age() time.Duration { return cmp.Or(p.Age, DefaultAge) }
 
 // DefaultAge is the Policy.Age that 0 selects.
 const DefaultAge = 72 * time.Hour
@@ -90,8 +93,8 @@ const (
 	reviewSoonMs  = 1000
 )
 
-// Options configure a Retention. All fields except Policy, Messages, Budget, MayAppend, StandbyLacks and BeforeRemove
-// must be set.
+// Options configure a Retention. All fields except Policy, Messages, Budget, MayAppend, StandbyLacks,
+// ConnectedStandbyLacks and BeforeRemove must be set.
 type Options struct {
 	Policy Policy
 	// MostKept limits the total number of copies, each of which takes memory. Messages that no group has received are
@@ -125,6 +128,8 @@ type Options struct {
 	// StandbyLacks reports whether a standby has yet to copy the log below a position, and there is room to wait for
 	// it. It is called without the journal lock.
 	StandbyLacks func(end uint64) bool
+	// ConnectedStandbyLacks is like StandbyLacks, but only for a standby that is connected, and however full the disk is.
+	ConnectedStandbyLacks func(end uint64) bool
 	// Retained is called under the journal lock after a RETAIN or TOPIC_RULES record has advanced the begins of queues.
 	// lost is the number of unfinished messages that groups lost by it.
 	Retained func(queues []codec.QueueBegin, lost uint64)
@@ -143,7 +148,7 @@ type Retention struct {
 	vacated         atomic.Bool   // Vacate was called, and the oldest segment has not been examined since
 	vacatedAt       atomic.Uint64 // end of the log at the last call of Vacate or noteRemoval
 	purgedAt        atomic.Uint64 // end of the log at the last call of Vacate
-	dismissedEnd    atomic.Uint64 // the log below this position is deleted early; see Dismiss
+	standbyIsLate   atomic.Bool   // see AwaitsStandby
 	nextReviewAt    atomic.Uint64 // end of the log at which the oldest segment is reviewed before nextReviewMs
 	removed, copied atomic.Uint64
 	keptUnread      atomic.Uint64 // see KeptUnread
@@ -155,6 +160,8 @@ type Retention struct {
 	unfinished      unfinishedSize
 	unread          unreadSize
 	passes          budget.Passes
+	headroom        budget.Headroom
+	needsRoom       bool   // see NeedsRoom
 	examined        uint64 // start of the last segment that was examined and had to stay
 	wasShort        bool   // the disk was nearly full at the last Review
 	nextReviewMs    int64  // lease clock of the next review of the oldest segment
@@ -181,7 +188,6 @@ func New(o Options) *Retention {
 
 // SetPolicy replaces the policy. It takes effect in the next Review.
 func (r *Retention) SetPolicy(p Policy) {
-	p.Age = cmp.Or(p.Age, DefaultAge)
 	if p != r.Policy {
 		r.Policy, r.nextReviewMs = p, 0
 	}
@@ -224,8 +230,8 @@ const (
 	Uncovered                // the segment can be deleted only after newer snapshots
 )
 
-// Review deletes the oldest segment if that is allowed. short means that the disk is nearly full. A segment that must
-// stay is then reviewed more often, and if Policy.Bytes is set, segments are deleted even below that size.
+// Review deletes the oldest segment if that is allowed. short means that a disk refuses sends. A segment that must
+// stay is then reviewed more often.
 func (r *Retention) Review(run background.Run, short bool) (Outcome, error) {
 	nowMs := r.Journal.Lease.Now()
 	if nowMs >= r.nextIdleCheckMs {
@@ -243,15 +249,16 @@ func (r *Retention) Review(run background.Run, short bool) (Outcome, error) {
 	vacated := r.vacated.Swap(false)
 	s.examine = vacated || short || s.first != r.examined
 	s.diskLow = short
-	s.consultBudget()
-	deleted, err := s.retire()
-	if s.early && s.held != "" && !s.retrySoon && !deleted && err == nil {
-		s, deleted, err = s.retireIfSparse()
+	deleted, err := false, s.consultBudget()
+	r.needsRoom = s.needsRoom
+	switch {
+	case err != nil:
+	case s.needsRoom:
+		s, deleted, err = s.retireForRoom()
+	default:
+		deleted, err = s.retire()
 	}
-	if s.early && !short && s.kept != nil { // Dismiss has freed enough, and a group may lag in log that has not expired
-		r.dismissedEnd.Store(0)
-		s.held, s.kept = "", nil
-	}
+	r.standbyIsLate.Store(s.standbyIsLate)
 	if vacated && (!s.examined || s.uncovered) {
 		r.vacated.Store(true) // keep the request until the segment has been examined and is covered
 	}
@@ -265,8 +272,8 @@ func (r *Retention) Review(run background.Run, short bool) (Outcome, error) {
 		return Removed, nil
 	}
 	s.keepFloor(s.terms.FloorAfter(s.declined || s.kept != nil))
-	if short && (s.kept == nil || s.kept.Topics == nil) {
-		err = s.blameForgotten()
+	if short || r.needsRoom && s.held != "" {
+		err = s.blameAll()
 	}
 	switch {
 	case s.sparse || s.retrySoon: // the next review tries again
@@ -276,7 +283,7 @@ func (r *Retention) Review(run background.Run, short bool) (Outcome, error) {
 	}
 	r.nextReviewMs = nowMs + ReviewEveryMs
 	r.nextReviewAt.Store(r.log.Appended() + uint64(s.growthUntilReview()))
-	if s.retrySoon || short {
+	if s.retrySoon || short || r.needsRoom {
 		r.nextReviewMs = nowMs + reviewSoonMs
 	}
 	if s.held != "" && s.held != r.held {

@@ -13,18 +13,19 @@ import (
 
 // This file connects a pass with the budget of a full disk, whose rules are in internal/storage/budget.
 
-// consultBudget sets s.terms.
-func (s *segment) consultBudget() {
+// consultBudget sets s.terms, and decides whether the segment is to be deleted early.
+func (s *segment) consultBudget() error {
 	r := s.r
-	if r.Budget == nil {
-		return
-	}
 	var disk budget.Disk
+	if r.Budget == nil {
+		return s.decideOnRoom(&disk)
+	}
 	log := budget.Log{First: s.first, VacatedAt: r.vacatedAt.Load(), Short: s.diskLow, MaxCopies: int64(r.MostKept)}
 	r.Hold(func(tx *journal.Tx) { disk, log.Uncopied = r.Budget.Disk(), uncopiedMessages(tx) })
 	log.OldestBytes = r.oldest(s.run).estimateCopies
 	log.HistoryBytes = func() int64 { return s.historyBytes(r.log.Appended()) }
 	s.terms = r.passes.Begin(disk, log, r.Clock.Mono())
+	return s.decideOnRoom(&disk)
 }
 
 // keepFloor makes clients leave bytes of room for the remaining copies.
@@ -56,13 +57,16 @@ func (s *segment) estimateCopies() int64 {
 
 // hasRoom reports whether free bytes suffice for copies and the RETAIN records that follow them. If not, it sets s.held.
 func (s *segment) hasRoom(free, bytes int64) bool {
-	ok := free >= bytes+int64(len(s.begins)/retainBatch+2)*maxSmallBytes
+	ok := free >= bytes+s.retainBytes()
 	if !ok {
 		s.held = "a disk that has no room for copies of the messages and results that are still needed"
 		s.retrySoon, s.declined = true, true
 	}
 	return ok
 }
+
+// retainBytes returns an upper bound for the size of the pass's RETAIN records.
+func (s *segment) retainBytes() int64 { return int64(len(s.begins)/retainBatch+2) * maxSmallBytes }
 
 // writeCopy is write for a copy, which uses the floor. Histories can outgrow any estimate, so it checks the room again.
 func (s *segment) writeCopy(tx *journal.Tx, bytes int, do func(*journal.Tx)) bool {
@@ -95,6 +99,9 @@ func (s *segment) hasRoomForPass(bytes int64) (ok bool, err error) {
 	if s.diskLow && s.historyBytes(s.end) > min(free-bytes, size)/2 { // they include attempts from later segments
 		s.maxAttempts = 1
 	}
+	if s.keepsResults && free < bytes+s.otherBytes()+s.retainBytes() {
+		s.keepsResults, s.outcomes = false, outcomes{}
+	}
 	return s.hasRoom(free, bytes+s.otherBytes()), nil
 }
 
@@ -107,7 +114,7 @@ func (s *segment) otherBytes() int64 {
 	if s.force { // the steps may be dropped
 		return bytes
 	}
-	// s.outcomes includes the steps, but is not measured for an expired segment.
+	// s.outcomes includes the steps, but is measured only if results are copied.
 	return bytes + max(int64(s.outcomes.bytes), r.stepBytes(s.first, s.end))
 }
 

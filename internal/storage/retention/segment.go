@@ -27,8 +27,6 @@ type segment struct {
 	unwanted    bool                       // the policy wants it deleted, or nothing in it can be read
 	force       bool                       // the log exceeds its hard limit, so it is deleted even if needed
 	diskLow     bool                       // the disk is nearly full, so sends are refused
-	early       bool                       // it is deleted only because the disk is or was nearly full
-	notEarly    bool                       // an earlier pass of this review has failed to delete it early
 	sparse      bool                       // it is deleted because few of its messages are left (see sparse.go)
 	remaining   []queueRange               // the messages that are left in a sparse segment
 	begins      []codec.QueueBegin         // the new begin of each queue with messages in it
@@ -53,6 +51,16 @@ type segment struct {
 	maxAttempts int                        // how many attempts the copy of a history keeps
 	copied      int
 	dropped     uint64
+
+	// The remaining fields serve early.go.
+	lackBytes       int64 // what must be freed for sends to be accepted
+	needsRoom       bool  // the pass may delete the segment early
+	early           bool  // it does so, because the segment has not expired
+	standbyIsLate   bool  // a connected standby prevents that
+	hasResults      bool  // the segment has results that have not expired
+	keepsResults    bool  // they are copied forward
+	keptDeadCopies  bool  // the pass has tried to keep the messages of a dead-letter topic
+	dropsDeadCopies bool  // it may delete them, because an earlier pass could not keep them
 }
 
 // oldest starts a pass for the oldest segment.
@@ -89,6 +97,10 @@ func (s *segment) retire() (deleted bool, err error) {
 			s.retrySoon, s.uncovered = true, !s.isVacatedLogCovered()
 			return false, nil
 		}
+		if s.early && r.ConnectedStandbyLacks != nil && r.ConnectedStandbyLacks(s.end) {
+			s.held, s.retrySoon, s.standbyIsLate = "a standby that has yet to copy it", true, true
+			return false, nil
+		}
 		if ok, err := s.findBegins(); !ok {
 			return false, err
 		}
@@ -123,6 +135,11 @@ func (s *segment) retire() (deleted bool, err error) {
 		if !s.isRead() {
 			return false, nil
 		}
+		if s.early {
+			if err := s.decideOnResults(); err != nil {
+				return false, err
+			}
+		}
 		if ok, err := s.copyNeeded(); !ok {
 			return false, err
 		}
@@ -139,7 +156,7 @@ func (s *segment) retire() (deleted bool, err error) {
 			if ok, err := s.moveOutcomes(); !ok {
 				return false, err
 			}
-		} else if s.early && r.Policy.Bytes <= 0 { // after Dismiss, no limit allows to delete the results of other groups
+		} else if s.keepsResults {
 			if ok, err := s.moveResults(); !ok {
 				return false, err
 			}
@@ -153,6 +170,9 @@ func (s *segment) retire() (deleted bool, err error) {
 		r.retainEnd = r.log.Appended()
 		if err := r.Journal.Await(r.Context, r.retainEnd); err != nil {
 			return false, err
+		}
+		if s.hasResults && !s.keepsResults {
+			why += ", and results fill much of it"
 		}
 		r.Logger.Info("old log removed", "from", s.first, "to", s.end, "why", cmp.Or(why, "nothing in it can be read"), "queues", len(s.begins), "copied", s.copied, "dropped", s.dropped)
 	} else {
@@ -197,7 +217,10 @@ func (r *Retention) logBytes() int64 {
 // its size limits, as it is when a group has a large backlog.
 func (s *segment) growthUntilReview() int64 {
 	r, least := s.r, s.r.log.Recovery().SegmentBytes/2
-	if !s.unwanted {
+	if r.needsRoom && s.uncovered { // the next snapshot must not wait until the headroom is used up
+		return 1
+	}
+	if !s.unwanted || r.needsRoom {
 		return least
 	}
 	distance, bytes := int64(math.MaxInt64), r.logBytes()
@@ -226,7 +249,7 @@ func (s *segment) expiryReason() (why string) {
 	if s.isAged() {
 		return reasonAge
 	}
-	if s.early = (s.diskLow && p.Bytes > 0 || s.isDismissed()) && !s.notEarly; s.early {
+	if s.early = s.needsRoom; s.early {
 		return "the disk is nearly full"
 	}
 	return ""
@@ -243,7 +266,7 @@ func (s *segment) isAged() bool {
 	for at := s.end; at < r.log.Synced(); at = r.log.SegmentEnd(at) {
 		if h, err := r.log.ReadHeader(at + mmaplog.FirstPosition); err == nil {
 			mono := r.Clock.Mono()
-			return r.Journal.WallMs(mono)-h.WallMs > p.Age.Milliseconds() && r.Journal.Delay.Calm(mono)
+			return r.Journal.WallMs(mono)-h.WallMs > p.age().Milliseconds() && r.Journal.Delay.Calm(mono)
 		}
 	}
 	return false
@@ -378,7 +401,7 @@ func (s *segment) queueIsRead(tx *journal.Tx, q *codec.QueueBegin) bool {
 		return false
 	}
 	for _, slot := range tx.State.Leases.SubsOf(q.Topic) {
-		if tx.State.Leases.Position(slot, q.Queue).Next < q.Begin && s.r.holdsData(tx, tx.State.Leases.At(slot).Group) {
+		if tx.State.Leases.Position(slot, q.Queue).Next < q.Begin && s.r.holdsData(tx, slot) {
 			s.retrySoon = true
 			return false
 		}
@@ -489,17 +512,18 @@ func (s *segment) hasNeededCopy(tx *journal.Tx, start uint64) (missed bool) {
 }
 
 // isWanted reports whether any group needs m: it outlasts the hold of its group, or a group that holds data has not
-// finished it or has yet to receive it. The first group of a topic will need all messages in its queues.
+// finished it or has yet to receive it. The first group of a topic will need all messages in its queues, and
+// the copies that it inherits.
 func (r *Retention) isWanted(tx *journal.Tx, m state.MessageName, tagHash uint64) bool {
 	if tx.State.AwaitsGroup(m.Topic) {
-		return isVisible(tx, m)
+		return isVisible(tx, m) || tx.State.HasCopiesToInherit(m.Topic)
 	}
 	table := tx.State.Leases
 	for _, slot := range table.SubsOf(m.Topic) {
 		if table.OutlastsHold(slot, m.Queue, m.Offset) {
 			return true
 		}
-		if !r.holdsData(tx, table.At(slot).Group) {
+		if !r.holdsData(tx, slot) {
 			continue
 		}
 		if table.IsUnsettled(slot, m.Queue, m.Offset) || m.Offset >= table.Position(slot, m.Queue).Next &&

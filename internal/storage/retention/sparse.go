@@ -2,6 +2,7 @@ package retention
 
 import (
 	"errors"
+	"time"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
@@ -34,9 +35,8 @@ type visibleSize struct {
 // retireIfSparse follows a pass that could not delete the segment early, and returns the second pass. A sparse segment
 // keeps its messages in their queues, so neither an unread topic nor a lagging group prevents its deletion.
 func (s *segment) retireIfSparse() (second *segment, deleted bool, err error) {
-	second = s.r.oldest(s.run)
-	second.examine, second.diskLow, second.notEarly = s.examine, s.diskLow, true
-	if second.terms = s.terms; s.kept != nil && !s.kept.awaitsGroup() { // a backlog frees its segments soonest if it stays in order
+	second = s.again(false)
+	if s.kept != nil && !s.kept.awaitsGroup() { // a backlog frees its segments soonest if it stays in order
 		second.terms.MaxNeeded = 0
 	}
 	if deleted, err = second.retire(); !second.unwanted {
@@ -148,25 +148,38 @@ func (r *Retention) visibleBytes() (int64, error) {
 	}
 	all := r.measureOutcomes(r.log.First(), r.log.Appended(), nil)
 	bytes += r.neededCopyBytes() + int64(all.bytes)
-	*x = visibleSize{bytes: bytes, at: r.log.Appended(), nextMs: nowMs + max(100*(r.Clock.Mono()-began).Milliseconds(), reviewSoonMs)}
+	*x = visibleSize{bytes: bytes, at: r.log.Appended(), nextMs: nowMs + r.restAfterMs(began)}
 	return bytes, nil
+}
+
+// restAfterMs returns how long to reuse a measurement that began at a monotonic time, so that such work takes at most
+// a hundredth of the time.
+func (r *Retention) restAfterMs(began time.Duration) int64 {
+	return max(100*(r.Clock.Mono()-began).Milliseconds(), reviewSoonMs)
 }
 
 // neededCopyBytes returns the total size of the copies that groups need below the begins of their queues.
 func (r *Retention) neededCopyBytes() (bytes int64) {
+	r.eachCopy(func(tx *journal.Tx, m state.CopiedMessage) {
+		if !isVisible(tx, m.MessageName) && r.isWanted(tx, m.MessageName, m.Entry.TagHash) {
+			bytes += int64(codec.Padded(int(m.Entry.Size)))
+		}
+	})
+	return bytes
+}
+
+// eachCopy calls visit under the journal lock with every copied message, for a batch of them at a time.
+func (r *Retention) eachCopy(visit func(*journal.Tx, state.CopiedMessage)) {
 	for from, more := uint64(0), true; more; {
 		r.Hold(func(tx *journal.Tx) {
 			list := tx.State.Topics.CopiesFrom(from, measureBatch)
 			for _, m := range list {
-				if !isVisible(tx, m.MessageName) && r.isWanted(tx, m.MessageName, m.Entry.TagHash) {
-					bytes += int64(codec.Padded(int(m.Entry.Size)))
-				}
+				visit(tx, m)
 				from = m.Entry.Position + 1
 			}
 			more = len(list) == measureBatch
 		})
 	}
-	return bytes
 }
 
 // isVisible reports whether m is at or after the begin of an existing queue.

@@ -15,7 +15,8 @@ import (
 // This file handles the segment's unread messages, which a group has not received yet. If they are few, the segment
 // does not stay for them. KEEP records move the group's cursors past them and make each one ready, as if it had been
 // released unseen. They then count as unfinished messages, and are copied forward like the others (copy.go). The
-// unread messages of an assigned group, and of a topic that waits for its first group, stay in place (inplace.go).
+// unread messages of an assigned group, of a group that pop has created, and of a topic that waits for its first group,
+// stay in place (inplace.go).
 //
 // They are few if they fill at most 1/CopyShare of the segment, or if all needed and unread messages make up at most a
 // quarter of the log. A group that merely lags therefore causes no copying. Options.MostKept also limits their number,
@@ -27,12 +28,11 @@ const keepBatch = 1024
 // unreadRun is the offsets [from, end) of a queue that a subscription has not received yet.
 type unreadRun struct {
 	state.QueueName
-	sub        uint32 // id of the subscription; 0 if the topic waits for its first group
-	group      uint32 // id of its group, or 0
-	hasSession bool   // the group has a consumer
-	from, end  uint64
-	filter     []uint64 // its tag hashes; empty if inPlace is set, because every message is then copied
-	inPlace    bool     // the messages must stay in their queue (see inplace.go)
+	sub       uint32 // id of the subscription; 0 if the topic waits for its first group
+	group     uint32 // id of its group, or 0
+	from, end uint64
+	filter    []uint64 // its tag hashes; empty if inPlace is set, because every message is then copied
+	inPlace   bool     // the messages must stay in their queue (see inplace.go)
 }
 
 // accepts reports whether the subscription's filter accepts a message. It accepts a lost message, whose tag is unknown.
@@ -103,9 +103,10 @@ func (s *segment) appendUnread(tx *journal.Tx, runs []unreadRun, q state.QueueNa
 	}
 	for _, slot := range tx.State.Leases.SubsOf(q.Topic) {
 		sub := tx.State.Leases.At(slot)
-		if next := tx.State.Leases.Position(slot, q.Queue).Next; next < end && s.r.holdsData(tx, sub.Group) {
+		if next := tx.State.Leases.Position(slot, q.Queue).Next; next < end && s.r.holdsData(tx, slot) {
 			g, _ := tx.State.Sessions.GroupByID(sub.Group)
-			u := unreadRun{QueueName: q, sub: sub.ID, group: sub.Group, hasSession: g.Live > 0, from: next, end: end, inPlace: g.Rules.Assigned}
+			u := unreadRun{QueueName: q, sub: sub.ID, group: sub.Group, from: next, end: end}
+			u.inPlace = g.Rules.Assigned || g.Rules.HoldMs == state.HoldOfPop
 			if !u.inPlace {
 				u.filter = slices.Clone(tx.State.Leases.Filter(slot))
 			}
@@ -132,7 +133,7 @@ func forEachQueue(runs []unreadRun, do func(ofQueue []unreadRun) error) error {
 
 // isFew reports whether the unread messages in runs are few enough to be copied, by the rules at the top of this file.
 // Measuring is expensive, so it reuses its last result until the runs have grown, or they or the log have changed by an
-// eighth.
+// eighth. A full disk keeps the log from changing, so it is always measured.
 func (s *segment) isFew(runs []unreadRun) (bool, error) {
 	r := s.r
 	x := &r.unread
@@ -142,7 +143,7 @@ func (s *segment) isFew(runs []unreadRun) (bool, error) {
 	}
 	size := r.Journal.SegmentBytes()
 	grown := r.log.Appended() - x.at
-	if !s.terms.Pays && x.first == s.first && span <= x.span && span > x.span-x.span/8 && grown <= uint64(r.log.Stats().Segments)*size/8 {
+	if !s.needsRoom && !s.diskLow && !s.terms.Pays && x.first == s.first && span <= x.span && span > x.span-x.span/8 && grown <= uint64(r.log.Stats().Segments)*size/8 {
 		return x.few, nil
 	}
 	*x = unreadSize{first: s.first, span: span, at: r.log.Appended()}

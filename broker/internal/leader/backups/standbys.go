@@ -10,6 +10,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/internal/state/sites"
 	"github.com/leasemq/leasemq/internal/storage/quorum"
+	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -20,6 +21,8 @@ const (
 	maxReports = sites.MaxStandbys
 	// reportLifetime is how long the metrics cover a standby that has fallen silent.
 	reportLifetime = time.Hour
+	// connectedFor is how long a standby counts as connected after a request. It bridges a restart of either side.
+	connectedFor = time.Minute
 )
 
 // Standbys serves the standbys that follow the log. No commit waits for them. The broker keeps their last reports in
@@ -90,6 +93,20 @@ func (sb *Standbys) note(r *protocol.FollowLogRequest, at time.Duration) {
 	}
 	const longestLagMs = 1 << 40 // keeps a sum of durations from overflowing
 	sb.reports[r.Standby] = report{at, time.Duration(min(r.LagMs, longestLagMs)) * time.Millisecond, r.Stored, r.Final, r.Number, false}
+}
+
+// ConnectedLack is retention.Options.ConnectedStandbyLacks.
+func (sb *Standbys) ConnectedLack(end uint64) bool {
+	sb.mu.Lock()
+	defer sb.mu.Unlock()
+	for _, x := range sb.reports {
+		// A standby continues from its last record, so it needs a segment until it has a record of the next one.
+		canContinue := x.stored+mmaplog.FirstPosition >= sb.Log.First()
+		if sb.Clock.Mono()-x.at <= connectedFor && canContinue && x.stored <= end+mmaplog.FirstPosition {
+			return true
+		}
+	}
+	return false
 }
 
 // summary describes all standbys.

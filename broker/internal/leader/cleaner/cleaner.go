@@ -49,7 +49,7 @@ func New(nd *node.Node, b *backups.Backups, standbys *backups.Standbys,
 		Policy: *nd.Policy.Load(), MostKept: min(maxKeptMessages, nd.Limits.Unsettled/8, nd.MaxCopies()), Context: nd.Ctx,
 		Journal: nd.Journal, Clock: nd.Clock, Index: nd.Index, Mender: nd.Mender, Delayed: nd.Delays, Messages: nd.Messages,
 		Logger: nd.Logger, Hold: nd.Hold, Failed: nd.HasFailed.Load, Retained: retained, DiskRoom: nd.CopyRoom,
-		Budget: nd, StandbyLacks: standbys.Lack,
+		Budget: nd, StandbyLacks: standbys.Lack, ConnectedStandbyLacks: standbys.ConnectedLack,
 	})}
 }
 
@@ -139,7 +139,7 @@ func (cl *Cleaner) removeOld(run background.Run) (err error) {
 			cl.CheckDisk() // unblock writers that wait for space
 			continue
 		case retention.Uncovered:
-			if nowMs := cl.Lease.Now(); nowMs >= cl.coveredMs || cl.SnapshotIsCheap() {
+			if nowMs := cl.Lease.Now(); nowMs >= cl.coveredMs || cl.SnapshotIsCheap() || cl.Retention.NeedsRoom() {
 				if cl.coveredMs = nowMs; !cl.AnyDiskIsShort() { // on a full disk, senders are waiting
 					cl.coveredMs += retention.ReviewEveryMs
 				}
