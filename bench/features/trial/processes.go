@@ -12,9 +12,9 @@ import (
 	"os"
 	"os/exec"
 	"syscall"
-	"time"
 
-	"github.com/leasemq/leasemq/client/admin"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // command prepares a program that uses the trial's broker and version.
@@ -47,7 +47,7 @@ func start(c *exec.Cmd) <-chan []byte {
 // workInProcess measures how fast a worker drains a backlog, without the time of its start. The worker prints the
 // number of each job that it has done.
 func (t *trial) workInProcess(worker *exec.Cmd) {
-	must(admin.PauseGroup(ctx, t.client, group, time.Hour))
+	t.setPause(protocol.PauseForever)
 	output := start(worker)
 	t.fill()
 	await(func() bool {
@@ -58,12 +58,17 @@ func (t *trial) workInProcess(worker *exec.Cmd) {
 		return false
 	})
 	t.measure(func() {
-		must(admin.ResumeGroup(ctx, t.client, group))
+		t.setPause(protocol.EndPause)
 		t.awaitEnd()
 	})
 	must(worker.Process.Signal(syscall.SIGTERM))
 	t.recordLines(<-output)
 	t.checkResults()
+}
+
+// setPause does without package admin, because this program must also compile with the previous release.
+func (t *trial) setPause(ms uint64) {
+	must(plumbing.UpdateGroup(ctx, t.client, group, protocol.GroupRules{PauseMs: ms}))
 }
 
 func workInPython(t *trial) { t.workInProcess(t.command(*python, "-m", "leasemq", "worker:app")) }
