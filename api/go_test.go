@@ -21,7 +21,7 @@ import (
 const module = "github.com/leasemq/leasemq"
 
 // promised has the promised names of each package. A nil list stands for all exported names. The name of a type includes its
-// fields, but not its methods.
+// fields, but not its methods. COVERED in .ci/apidiff has the same names.
 var promised = map[string][]string{
 	"": {"Version"},
 
@@ -29,7 +29,8 @@ var promised = map[string][]string{
 	"/client/task/tasktest": nil, "/broker/embedded": nil,
 
 	"/broker": {
-		"Open", "Options", "Retention", "Clock", "AutoWatermark", "NoWatermark",
+		"Open", "Options", "Limits", "Retention", "Clock", "AutoWatermark", "NoWatermark",
+		"FlushPolicy", "SyncAlways", "SyncInterval", "SyncNever", "IOMode", "IOAuto", "IOMapped", "IOStaged",
 		"Engine.Close", "Engine.Err", "Engine.Failed", "Engine.NewLoop",
 	},
 	"/netserver":         {"Listen", "Options.Listen", "Options.Logger", "Options.NewHandler", "Handler", "Server.Addr", "Server.Close", "Server.Shutdown"},
@@ -118,6 +119,9 @@ func goNames(t *testing.T) (lines []string) {
 		for _, d := range declarationsOf(t, path) {
 			owner, _, _ := strings.Cut(d.name, ".")
 			_, isField := d.object.(*types.Var)
+			if path == "/broker" && d.name == "Options.Internal" {
+				continue
+			}
 			if names == nil || slices.Contains(names, d.name) || isField && slices.Contains(names, owner) {
 				lines = append(lines, fmt.Sprintf("%s.%s %s", filepath.Base(module+path), d.name, d.text))
 			}
