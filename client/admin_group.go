@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"log/slog"
 	"reflect"
 	"strings"
 	"time"
@@ -102,6 +103,9 @@ const (
 
 // String returns the value of the flag --back-off.
 func (b BackOff) String() string { return protocol.BackOff(b).String() }
+
+// LogValue logs the name instead of the number.
+func (b BackOff) LogValue() slog.Value { return slog.StringValue(b.String()) }
 
 // OnDead selects whether a dead letter in an ordered group blocks the later messages of its order key.
 type OnDead uint8

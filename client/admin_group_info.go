@@ -28,7 +28,7 @@ type GroupInfo struct {
 // "no limit", "never" or "forever".
 type GroupRules struct {
 	InvisibleMs, MaxInvisibleMs uint32
-	MaxRenewals                 uint16
+	MaxRenewals                 uint16 // math.MaxUint16 means no limit
 	MaxTotalMs                  uint64 // 0 means no limit
 
 	HeartbeatMs, SessionTimeoutMs uint32
@@ -37,10 +37,10 @@ type GroupRules struct {
 	BackOffMinMs, BackOffMaxMs uint32
 	// These three limits are reported as 16, 5 and 3 if they were never set, but are then not enforced.
 	MaxFailures, MaxExpiries, MaxSessionLosses uint8
-	DeadForMs                                  uint64
+	DeadForMs                                  uint64 // math.MaxUint64 means forever
 
 	MaxInFlight uint32
-	HoldMs      uint64
+	HoldMs      uint64 // math.MaxUint64 means forever
 	From        uint64 // in Unix milliseconds; 0 means the earliest message
 
 	Ordered, Fair         bool
@@ -52,9 +52,9 @@ type GroupRules struct {
 	Assigned bool
 	MoveMs   uint32
 
-	StalledMs uint64
+	StalledMs uint64 // math.MaxUint64 means never
 	OnStalled OnStalled
-	PauseMs   uint64 // the remaining time of a pause; 0 if the group is not paused
+	PauseMs   uint64 // the remaining time of a pause; 0 if there is none, and math.MaxUint64 if it has no end
 }
 
 // groupRulesOf copies each field from the rule of the same name.

@@ -234,7 +234,7 @@ func invalid(op protocol.Opcode, format string, args ...any) error {
 func statusError(h protocol.Header, body []byte) *StatusError {
 	e := &StatusError{Op: Op(h.Opcode), Status: Status(h.Status)}
 	var b protocol.ErrorBody
-	if b.Decode(body) == nil {
+	if protocol.DecodeAnswer(&b, body) == nil {
 		e.Message, e.Detail, e.Reason = b.Message, b.Detail, Reason(b.Reason)
 	}
 	if h.Status == protocol.Unsupported && strings.HasSuffix(e.Message, " is not served") {

@@ -3,6 +3,7 @@ package client_test
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -185,6 +186,37 @@ func TestEmptyQueryDeletesJobsOnlyWithEverything(t *testing.T) {
 		}
 		if got, err := r.DropDead(t.Context(), "billing", client.DeadQuery{}, client.DeadOptions{Everything: true}); err != nil || got.Done != 1 {
 			t.Errorf("DropDead with Everything returned %+v and %v, want one dropped job", got, err)
+		}
+	})
+}
+
+func TestASelectionLimitsADropToWhatItsLatestDryRunHasCounted(t *testing.T) {
+	withRejecter(t, func(t *testing.T, r *rejecter) {
+		var selection client.Selection
+		drop := func(q client.DeadQuery, dryRun bool) uint64 {
+			t.Helper()
+			got, err := r.DropDead(t.Context(), "billing", q, client.DeadOptions{Everything: true, DryRun: dryRun, Selection: &selection})
+			must(t, err)
+			return got.Done
+		}
+		r.kill(client.Message{Key: "first"})
+		r.kill(client.Message{Key: "second"})
+		if n := drop(client.DeadQuery{}, false); n != 0 {
+			t.Errorf("an empty selection has dropped %d jobs", n)
+		}
+
+		drop(client.DeadQuery{Key: "first"}, true)
+		drop(client.DeadQuery{Key: "second"}, true)
+		r.kill(client.Message{Key: "third"})
+		drop(client.DeadQuery{}, false)
+		var left []string
+		for letter, err := range r.DeadLetters(t.Context(), "billing", client.DeadQuery{}) {
+			must(t, err)
+			left = append(left, letter.Key)
+		}
+		slices.Sort(left)
+		if want := []string{"first", "third"}; !slices.Equal(left, want) {
+			t.Errorf("the dead letters are %q, want %q", left, want)
 		}
 	})
 }

@@ -89,7 +89,6 @@ type jobPages struct {
 	illegal error
 	only    *Selection               // if not nil, no other job matches
 	request protocol.ListOpenRequest // LIST_DEAD sends only its Page
-	dead    uint64                   // the total of the last answer to LIST_DEAD
 	sub     uint32                   // the subscription of the last answer to LIST_OPEN
 	begun   bool
 	sought  bool // the next page starts at the position of the requested message
@@ -220,7 +219,7 @@ func (p *jobPages) ask(ctx context.Context) (*protocol.ListOpenAnswer, error) {
 	if err := p.c.link.roundTripAliased(ctx, p.op, &p.request.Page, &dead); err != nil {
 		return nil, err
 	}
-	p.dead, answer.More, answer.Next, answer.Tags = dead.Dead, dead.More, dead.Next, dead.Tags
+	answer.More, answer.Next, answer.Tags = dead.More, dead.Next, dead.Tags
 	answer.Rows = make([]protocol.OpenMessage, len(dead.Rows))
 	for i := range dead.Rows {
 		answer.Rows[i].DeadLetter = dead.Rows[i]

@@ -13,8 +13,7 @@ import (
 const upgradeAdvice = "upgrade the broker"
 
 func TestDialRefusesABrokerThatLacksAFeatureOf011(t *testing.T) {
-	const situational = protocol.FeatureLogin | protocol.FeatureCluster | protocol.FeatureRelayed | protocol.FeatureWills |
-		protocol.FeatureStoresResults
+	const situational = protocol.FeatureLogin | protocol.FeatureCluster | protocol.FeatureRelayed | protocol.FeatureWills
 	for rest := protocol.Features; rest != 0; rest &= rest - 1 {
 		bit := bits.TrailingZeros64(rest)
 		bubble(t, func(t *testing.T, b *fakeBroker) {
@@ -62,4 +61,12 @@ func TestAClientReportsAnOldBrokerAfterAReconnectAndOutlastsIt(t *testing.T) {
 		p.answer(p.expect(protocol.OpDeleteTopic, nil), protocol.OK, nil)
 		ok(t, wait())
 	})
+}
+
+func TestARefusalKeepsItsDetailsIfExtraBytesFollow(t *testing.T) {
+	body := (&protocol.ErrorBody{Message: "too many topics", Detail: 7}).Append(nil)
+	got := statusError(protocol.Header{Opcode: protocol.OpCreateTopic, Status: protocol.LimitExceeded}, append(body, 1, 2, 3))
+	if got.Message != "too many topics" || got.Detail != 7 {
+		t.Errorf("the refusal is %+v", *got)
+	}
 }

@@ -115,8 +115,10 @@ func TestWhatIsLoggedCanBeRead(t *testing.T) {
 		value any
 		want  string
 	}{
-		{someID, idText}, {&someID, idText}, {someDelayed, delayedText},
-		{protocol.Stale, "STALE"}, {protocol.ReasonRegranted, "REGRANTED"}, {protocol.OpAck, "ACK"}, {protocol.CauseFailed, "FAILED"}, {protocol.BackOffFixed, "FIXED"},
+		{delivery.ID, idText}, {&delivery.ID, idText}, {someDelayed, delayedText},
+		{StatusStale, "STALE"}, {ReasonRegranted, "REGRANTED"}, {Op(protocol.OpAck), "ACK"}, {CauseFailed, "FAILED"}, {BackOffFixed, "FIXED"},
+		{someID, idText}, {protocol.Stale, "STALE"}, {protocol.ReasonRegranted, "REGRANTED"}, {protocol.OpAck, "ACK"},
+		{protocol.CauseFailed, "FAILED"}, {protocol.BackOffFixed, "FIXED"},
 	} {
 		var text, js bytes.Buffer
 		slog.New(slog.NewTextHandler(&text, nil)).Info("m", "x", x.value)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/leasemq/leasemq/protocol"
@@ -14,6 +15,9 @@ type Cause uint8
 
 // String returns the name of the cause.
 func (c Cause) String() string { return protocol.Cause(c).String() }
+
+// LogValue logs the name instead of the number.
+func (c Cause) LogValue() slog.Value { return slog.StringValue(c.String()) }
 
 const (
 	CauseRenew     Cause = Cause(protocol.CauseRenew)     // extend or shorten the lease

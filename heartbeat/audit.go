@@ -33,7 +33,7 @@ func (r *Registry) Hash() uint64 {
 		g := r.groups.At(r.groupIDs[id])
 		put(uint64(g.live))
 		_, _ = h.Write(g.row(nil))
-		if g.stated.n > 0 { // the hash of a state of format 13 must be that of the previous release
+		if g.stated.n > 0 { // the hash must be that of the previous release
 			_, _ = h.Write(g.statedRow(nil))
 		}
 	}

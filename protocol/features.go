@@ -144,7 +144,7 @@ const (
 	// FeatureResults: the broker supports WAIT, FINISH and OUTPUT.
 	FeatureResults uint64 = 1 << 56
 
-	// FeatureStoresResults: the log has a format that can hold results. Only a cluster of 0.10 can lack this feature.
+	// FeatureStoresResults: the broker stores results.
 	FeatureStoresResults uint64 = 1 << 57
 
 	// FeatureAnswered: SendRequest.Sequence tells the broker which sequence numbers the producer will not send again.
