@@ -83,7 +83,7 @@ type GroupOptions struct {
 	// releases the leases of stalled handlers.
 	Stalled   time.Duration
 	OnStalled OnStalled
-	// Pause stops deliveries for this long from now, or until ResumeGroup if it is negative. See admin.PauseGroup.
+	// Pause stops deliveries for this long from now, or until admin.ResumeGroup if it is negative.
 	Pause time.Duration
 }
 

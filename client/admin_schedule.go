@@ -64,7 +64,7 @@ type ScheduleInfo struct {
 
 	// Problem explains why the schedule is not sending on time. It is empty if nothing is wrong.
 	Problem string
-	// Paused is true between PauseSchedule and ResumeSchedule.
+	// Paused is true between admin.PauseSchedule and admin.ResumeSchedule.
 	Paused bool
 
 	// LastRun is the state of the job of Last, as in JobView.State. If several groups read the topic, it is the worst of

@@ -44,7 +44,7 @@ type Process struct {
 	Reload  func(ctx context.Context, apply func(*Config))
 	Hangups <-chan os.Signal
 
-	Verify        bool // see broker.Options
+	Verify        bool // see enginehook.Options
 	KeepGCPercent bool // the operator has set GOGC
 }
 
