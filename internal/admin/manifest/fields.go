@@ -22,10 +22,6 @@ func groupRules() (rules []*protocol.Rule) {
 	return rules
 }
 
-func groupRuleNamed(key string) *protocol.Rule {
-	return &protocol.Rules[slices.IndexFunc(protocol.Rules, func(x protocol.Rule) bool { return x.Flag == key })]
-}
-
 // opposite returns the rule by which an update turns a switch off, such as "unordered" for "ordered", or nil.
 func opposite(x *protocol.Rule) *protocol.Rule {
 	i := slices.IndexFunc(protocol.Rules, func(y protocol.Rule) bool { return y.Name == "un"+x.Name })
