@@ -281,6 +281,7 @@ func wantAllRecordsOf(t *testing.T, dir string, version uint32) {
 		t.Fatal(err)
 	}
 	found[codec.TypeResult] = found[codec.TypeResult] || found[codec.TypeTimedResult] // its successor
+	found[codec.TypeStatedRules] = found[codec.TypeStatedRules] || found[codec.TypeSources]
 	for kind := range codec.Type(256) {
 		if empty := codec.NewStateRecord(kind); empty != nil && !found[kind] && kind != codec.TypeFormat && // of clusters
 			recordVersion(t, mmaplog.Record{Header: codec.Header{Type: kind}, Payload: empty.Append(nil)}) == version {
@@ -305,6 +306,7 @@ func wantRows(t *testing.T, dir string, kinds ...codec.RowKind) {
 	if _, err := store.Read(slices.Max(positions), func(kind codec.RowKind, _ []byte) error { found[kind] = true; return nil }); err != nil {
 		t.Fatal(err)
 	}
+	found[codec.RowStatedRules] = found[codec.RowStatedRules] || found[codec.RowSources] // its successor
 	for _, kind := range kinds {
 		if !found[kind] {
 			t.Errorf("the snapshot has no row of kind %d", kind)

@@ -4,7 +4,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leasemq/leasemq/heartbeat"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -50,7 +49,7 @@ func TestAGroupGetsOnlyTheStatedRulesThatAreStricter(t *testing.T) {
 	}
 }
 
-func TestEachStatedValueAppliesOnce(t *testing.T) {
+func TestAWorkerOfVersion011DoesNotUndoAnOperatorsChange(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, nil)
 	c := r.dialWithFeatures()
@@ -68,9 +67,6 @@ func TestEachStatedValueAppliesOnce(t *testing.T) {
 			t.Errorf("%s, the operator's change is undone: %s", when, got.Flags())
 		}
 	})
-	for limit := uint32(100); limit < 100+heartbeat.MaxStated; limit++ {
-		r.dialWithFeatures().stateRules("g", protocol.GroupRules{MaxPerKey: limit})
-	}
 	if r.dialWithFeatures().stateRules("g", protocol.GroupRules{MaxPerKey: 4}); r.groupRules("g").MaxPerKey != 4 {
 		t.Errorf("a new value is not applied: %s", r.groupRules("g").Flags())
 	}
@@ -95,17 +91,5 @@ func TestOnlyAStatedRuleThatChangesTheGroupNeedsTheRightToManageIt(t *testing.T)
 	r.as("worker").ok(protocol.OpStateRules, 0, ordered, nil)
 	if r.groupRules("g").Ordered {
 		t.Error("the operator's change is undone")
-	}
-}
-
-func TestAWorkerCanRelaxOnlyALimitThatAWorkerHasSet(t *testing.T) {
-	t.Parallel()
-	r := newRig(t, nil)
-	c := r.dialWithFeatures()
-	c.createGroup("g", protocol.GroupRules{MaxPerKey: 3})
-	c.stateRules("g", protocol.GroupRules{MaxRate: 1, RatePerMs: 3_600_000, MaxPerKey: 3})
-	c.stateRules("g", protocol.GroupRules{MaxRate: 100, MaxPerKey: 9})
-	if got := r.groupRules("g"); got.MaxRate != 100 || got.RatePerMs != 1000 || got.MaxPerKey != 3 {
-		t.Errorf("the group has %s", got.Flags())
 	}
 }

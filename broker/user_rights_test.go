@@ -42,6 +42,7 @@ func TestSessionsBelongToUsers(t *testing.T) {
 			protocol.OpOutput:          &protocol.OutputRequest{Session: session.Session, Entries: []protocol.OutputEntry{{Receipt: receipt}}},
 			protocol.OpReportStalled:   &protocol.ReportStalledRequest{Session: session.Session},
 			protocol.OpDeclareTasks:    &protocol.DeclareTasksRequest{Session: session.Session, Topic: "orders"},
+			protocol.OpDeclare:         &protocol.DeclareRequest{Session: session.Session, Group: "g", Topic: "jobs"},
 			protocol.OpProgress:        &protocol.ProgressRequest{Session: session.Session, Notes: make([]protocol.ProgressNote, 1)},
 		} {
 			if !code.OfSession() {
@@ -137,6 +138,9 @@ func TestRightsOfEveryRequest(t *testing.T) {
 		protocol.OpSetFilter:       {&protocol.SetFilterRequest{Group: "billing", Topic: "orders"}, "manage group:billing"},
 		protocol.OpSubscribe:       {&protocol.SubscribeRequest{Group: "billing", Topic: "orders"}, "manage group:billing"},
 		protocol.OpListKeys:        {&protocol.NameRequest{Name: "billing"}, "look group:billing"},
+		protocol.OpPutRules:        {&protocol.PutRulesRequest{Name: "billing"}, "manage group:billing"},
+		protocol.OpHandBack:        {&protocol.HandBackRequest{Subject: protocol.SubjectRules, Group: "billing"}, "manage group:billing"},
+		protocol.OpShowSources:     {&protocol.NameRequest{Name: "billing"}, "look group:billing"},
 		protocol.OpStateRules:      {&protocol.GroupRequest{Name: "billing"}, "consume group:billing"},
 		protocol.OpSetKeyLimit:     {&protocol.SetKeyLimitRequest{Running: 1, PerSecond: 1, Group: "billing", Key: "a"}, "manage group:billing"},
 		protocol.OpQueryOffset:     {&protocol.QueryOffsetRequest{Group: "billing", Topic: "orders"}, "look group:billing"},

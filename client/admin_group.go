@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"reflect"
 	"strings"
@@ -131,22 +132,48 @@ const (
 	OnStalledMarkAgain OnStalled = OnStalled(protocol.OnStalledMarkAgain)
 )
 
-// CreateGroupWith creates a group. If the name is taken, the error matches ErrExists.
+// CreateGroupWith creates a group. If the name is taken, the error matches ErrExists. The rules that o sets, other than by its
+// Profile, override what workers declare.
 func (c *Client) CreateGroupWith(ctx context.Context, name string, o GroupOptions) error {
-	rules, err := o.rules(protocol.OpCreateGroup)
-	if err != nil {
-		return err
-	}
-	return c.putGroup(ctx, protocol.OpCreateGroup, name, rules)
+	return c.putOptions(ctx, true, name, o)
 }
 
-// UpdateGroupWith changes the rules of a group. Existing sessions keep their heartbeat interval and timeout.
+// UpdateGroupWith changes the rules of a group, as CreateGroupWith sets them. Existing sessions keep their heartbeat interval and
+// timeout.
 func (c *Client) UpdateGroupWith(ctx context.Context, name string, o GroupOptions) error {
-	rules, err := o.rules(protocol.OpUpdateGroup)
+	return c.putOptions(ctx, false, name, o)
+}
+
+func (c *Client) putOptions(ctx context.Context, create bool, name string, o GroupOptions) error {
+	all, err := o.rules(opOfRules(create))
 	if err != nil {
 		return err
 	}
-	return c.putGroup(ctx, protocol.OpUpdateGroup, name, rules)
+	o.Profile = ""
+	named, _ := o.rules(opOfRules(create))
+	return c.putRules(ctx, create, name, named, all)
+}
+
+func opOfRules(create bool) protocol.Opcode {
+	if create {
+		return protocol.OpCreateGroup
+	}
+	return protocol.OpUpdateGroup
+}
+
+// putRules sets the rules all, of which those in named become the operator's.
+func (c *Client) putRules(ctx context.Context, create bool, name string, named, all protocol.GroupRules) error {
+	if !create && named == all { // as in every UPDATE_GROUP
+		return c.putGroup(ctx, protocol.OpUpdateGroup, name, all)
+	}
+	if err := (&protocol.GroupRequest{Name: name, Rules: all}).Validate(); err != nil {
+		return refused(opOfRules(create), err)
+	}
+	err := c.admin(ctx, protocol.OpPutRules, nil, protocol.NewPutRules(create, name, named, all), nil)
+	if errors.Is(err, ErrUnsupported) { // a broker of version 0.11
+		return c.putGroup(ctx, opOfRules(create), name, all)
+	}
+	return err
 }
 
 func (c *Client) putGroup(ctx context.Context, op protocol.Opcode, name string, rules protocol.GroupRules) error {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/leasemq/leasemq/client/internal/answers"
@@ -73,17 +74,23 @@ type ScheduleInfo struct {
 	// Undeclared reports that the schedule seems to be left over from a task that no longer has one: the topic's workers
 	// declare their tasks, but not this schedule.
 	Undeclared bool
+	// Declared reports that the schedule comes from the workers of a task, and not from an operator.
+	Declared bool
 }
 
 // PutSchedule creates a schedule, or replaces the one with the same name. Putting an identical schedule changes
 // nothing, so a program can call PutSchedule at every start. New times count from now, and a paused schedule stays
 // paused. The user needs the right to manage the topic. Deleting the topic deletes the schedule.
 //
+// The schedule overrides the one that workers declare for a task with this name on this topic.
+//
 // With shards, put the schedule on every shard, because it ticks only on the shard of its name.
 //
 // Errors: ErrInvalid, with the reason; ErrTooLarge; ErrTopicNotFound; a StatusError with LIMIT_EXCEEDED if the broker
 // has too many schedules; ErrOutcomeUnknown if the answer was lost, in which case the call can be repeated.
 func (c *Client) PutSchedule(ctx context.Context, s Schedule, o PutScheduleOptions) (PutScheduleResult, error) {
+	isMark := func(p Property) bool { return p.Name == codec.PropertyProgram } // s may come from Schedules
+	s.Message.Properties = slices.DeleteFunc(slices.Clone(s.Message.Properties), isMark)
 	r, err := s.request()
 	if err != nil {
 		return PutScheduleResult{}, err
@@ -171,7 +178,7 @@ func (c *Client) Schedules(ctx context.Context, topic string) (list []ScheduleIn
 			list = append(list, ScheduleInfo{
 				Schedule{x.Name, x.Cron, x.Zone, time.Duration(x.EveryMs) * time.Millisecond, x.SkipIfOpen, m},
 				tickTime(x.NextMs), tickTime(x.LastMs), x.Sent, x.Skipped, x.Missed, x.Problem, x.IsPaused(),
-				jobViewOf(&protocol.WaitAnswer{State: run.State, Ending: run.Ending}).State, run.Undeclared,
+				jobViewOf(&protocol.WaitAnswer{State: run.State, Ending: run.Ending}).State, run.Undeclared, codec.Program(x.Message) != "",
 			})
 			r.After = x.Name
 		}

@@ -102,9 +102,8 @@ type FilterChange struct {
 	Waiting uint64 // messages that await another attempt; those that no longer match will be skipped
 }
 
-// SetFilter changes a group's tag filter on a topic. Leased messages are not affected. Pops never change the filter,
-// and they succeed only if they name all of its tags or no tag. To add a tag, first deploy consumers that name the old
-// and the new tags, which wait for the filter, and then call SetFilter.
+// SetFilter changes a group's tag filter on a topic. Leased messages are not affected. Consumers no longer add their tags
+// to the filter afterwards, so a consumer with a further tag waits until SetFilter adds it.
 //
 // Errors: ErrGroupNotFound; ErrTopicNotFound, also if the group does not read the topic; ErrOutcomeUnknown if the
 // answer was lost.

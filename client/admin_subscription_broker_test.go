@@ -196,8 +196,8 @@ func TestWorkerWithMoreTags(t *testing.T) {
 		if err := second(); err != nil {
 			t.Error(err)
 		}
-		if err := work("a")(); err == nil || !strings.Contains(err.Error(), "FILTER_CONFLICT") {
-			t.Errorf("a worker of before: %v", err)
+		if err := work("a")(); err != nil {
+			t.Errorf("a worker with some of the filter's tags: %v", err)
 		}
 	})
 }

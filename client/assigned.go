@@ -160,6 +160,10 @@ func newAssignedRun(ctx context.Context, k *Consumer, h Handler) *assignedRun {
 // serve registers and works on the assigned queues, and replaces lost sessions. It returns nil when ctx ends, or an
 // error that a retry cannot fix.
 func (r *assignedRun) serve(ctx context.Context) error {
+	rules, err := (&GroupOptions{Profile: r.opts.Profile, Assigned: true}).rules(protocol.OpCreateGroup)
+	if err != nil {
+		return err
+	}
 	var before *Session
 	var wait backOff
 	for {
@@ -172,7 +176,7 @@ func (r *assignedRun) serve(ctx context.Context) error {
 		if before != nil && !pause(ctx, wait.next()) { // many consumers may have lost their sessions at once
 			return nil
 		}
-		s, err := r.k.register(ctx, &o, GroupOptions{Profile: r.opts.Profile, Assigned: true}, &wait, r.logRetry)
+		s, err := r.k.register(ctx, &o, rules, nil, &wait, r.logRetry)
 		if s == nil {
 			return err
 		}

@@ -48,6 +48,8 @@ func (s *sink) respond(dst []byte, h protocol.Header, body []byte) []byte {
 		dst = hello.Append(dst)
 	case protocol.OpRegister:
 		dst = (&protocol.RegisterAnswer{Session: 1, HeartbeatMs: 3000, TimeoutMs: 10_000}).Append(dst)
+	case protocol.OpDeclare:
+		dst = (&protocol.DeclareAnswer{}).Append(dst)
 	case protocol.OpHeartbeat:
 		dst = (&protocol.HeartbeatAnswer{}).Append(dst)
 	case protocol.OpSend:

@@ -36,6 +36,7 @@ type Client struct {
 	left     chan struct{} // nil before Close; see awaitLeave
 
 	checkedProfiles sync.Map // the names of the groups that checkProfile has looked at
+	declared        sync.Map // the overrides that were logged, and the declarations that storeDeclaration has stored
 	checkedFilters  sync.Map // the groups, topics and tags that have passed checkFilter
 }
 

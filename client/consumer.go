@@ -32,13 +32,13 @@ type ConsumerOptions struct {
 	// Create creates the group and the topic if they are missing, and logs a new topic. If the topic is deleted later,
 	// it is not created again, and Run returns ErrTopicNotFound.
 	Create bool
-	// Profile selects the rules of a group that Create creates; see GroupOptions.Profile. An existing group keeps its
-	// rules, which Client.UpdateGroupWith and "leasemq group update" can change. If the option is set, Run logs a warning
-	// if that group has only defaults for the rules of the profile. Default: "jobs", and none for RunAssigned.
+	// Profile fills the rules of the group that nobody has set; see GroupOptions.Profile. If the option is set, Run logs a
+	// warning if it cannot fill them. RunAssigned applies it only to a group that it creates. Default: "jobs" for Run with
+	// Create, and otherwise none.
 	Profile string
 	// Ordered makes the group ordered: messages with the same Message.OrderKey run one at a time, in the order in which
-	// they were sent. An existing group is changed once, so an operator can turn the order off again. If the user lacks
-	// the right for that change, Run returns ErrNotAllowed. RunAssigned ignores the option, because it handles each queue
+	// they were sent. An operator can turn the order off again. If the user lacks
+	// the right to turn it on, Run returns ErrNotAllowed. RunAssigned ignores the option, because it handles each queue
 	// in order.
 	Ordered bool
 	// Fair makes the group fair, unless it is ordered; see GroupOptions.Fair. It applies to an existing group as Ordered
@@ -47,8 +47,9 @@ type ConsumerOptions struct {
 	// Priorities gives a topic that Create creates priorities; see TopicOptions.Priorities. An existing topic is left as
 	// it is. RunAssigned ignores the option.
 	Priorities bool
-	// FilterTags, Start and StartAt apply when the group first reads the topic. See PopOptions. If the group's filter
-	// lacks one of the tags, a starting consumer logs that, and waits until the filter has it.
+	// FilterTags, Start and StartAt apply when the group first reads the topic. See PopOptions. Run and RunBatch add their
+	// tags to the group's filter, and postpone jobs with other tags. If a tag cannot be added, as to a filter that an operator
+	// has set, a starting consumer logs that, and waits until the filter has it.
 	FilterTags []string
 	Start      Start
 	StartAt    time.Time
@@ -56,10 +57,6 @@ type ConsumerOptions struct {
 	// and schedules that no worker knows; see Client.Tasks. It does not affect which messages the consumer gets.
 	// task.Mux.Work sets the option, and RunAssigned ignores it.
 	Tasks []DeclaredTask
-	// Program is the value of the property leasemq-program in the schedules that the consumer's program puts for its
-	// tasks. The broker deletes such a schedule when Tasks lists its task without one, and no other consumer declares it.
-	// task.Mux.Work sets the option.
-	Program string
 
 	// Workers is the number of handlers that run concurrently, at most 4,096. Default: 1.
 	Workers int
@@ -175,7 +172,8 @@ type Consumer struct {
 	client       *Client
 	group, topic string
 	opts         ConsumerOptions
-	logsShutdown bool // set by Client.Work; the callers of Run announce a shutdown in their own way
+	stated       protocol.DeclareRequest // what tasks or a ready line declare beyond the options
+	logsShutdown bool                    // set by Client.Work; the callers of Run announce a shutdown in their own way
 
 	running atomic.Bool
 	session atomic.Pointer[Session]

@@ -418,7 +418,7 @@ func TestAJobBehindAPartition(t *testing.T) {
 					time.Sleep(40 * time.Second) // whatever its context says
 					return nil
 				}
-				must(t, b.CreateGroupWith(t.Context(), "group", client.GroupOptions{})) // with a session timeout of 10 s
+				must(t, b.CreateGroupWith(t.Context(), "group", client.GroupOptions{Heartbeats: "standard"})) // with a session timeout of 10 s
 				first := start(a, client.ConsumerOptions{}, work)
 				<-began
 				way.set(true)
@@ -460,7 +460,7 @@ func TestHeldHeartbeats(t *testing.T) {
 		defer c.Close()
 		h.send(c, "jobs", 1)
 		ended := make(chan error, 1)
-		must(t, c.CreateGroupWith(t.Context(), "group", client.GroupOptions{})) // with a session timeout of 10 s
+		must(t, c.CreateGroupWith(t.Context(), "group", client.GroupOptions{Heartbeats: "standard"})) // with a session timeout of 10 s
 		r := start(c, client.ConsumerOptions{}, func(ctx context.Context, d *client.Delivery) error {
 			if d.Attempt > 1 {
 				return nil

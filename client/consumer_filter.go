@@ -8,11 +8,13 @@ import (
 	"strings"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 // A pop skips the messages that its group's filter rejects, for good. A client therefore does not begin to pop with a
-// tag outside that filter. Once it has begun, it goes on, so that the filter can be narrowed before a deployment.
+// tag outside that filter. Once it has begun, it goes on, so that the filter can be narrowed before a deployment. The
+// declaration of a Consumer adds its tags to the filter, so it may get jobs with the tags of other consumers.
 
 // filterPollInterval is how often a waiting consumer looks at the filter.
 const filterPollInterval = 250 * time.Millisecond
@@ -44,11 +46,17 @@ func (c *Client) checkFilter(ctx context.Context, group, topic string, tags []st
 	return nil
 }
 
-// awaitFilter waits until the group's filter has all of the consumer's tags. It returns all other errors of checkFilter.
-func (k *Consumer) awaitFilter(ctx context.Context, log func(string, error)) error {
+// awaitFilter waits until the group's filter has all of the consumer's tags. Before each look it calls announce, unless that is
+// nil, which may add them. It returns the errors of announce, and all other errors of checkFilter.
+func (k *Consumer) awaitFilter(ctx context.Context, announce func() error, log func(string, error)) error {
 	for first := true; ; first = false {
+		if announce != nil {
+			if err := announce(); err != nil {
+				return err
+			}
+		}
 		err := k.client.checkFilter(ctx, k.group, k.topic, k.opts.FilterTags)
-		if e, ok := errors.AsType[*StatusError](err); !ok || e.Status != StatusFilterConflict {
+		if !isFilterConflict(err) {
 			return err
 		}
 		if first {
@@ -58,4 +66,31 @@ func (k *Consumer) awaitFilter(ctx context.Context, log func(string, error)) err
 			return ctx.Err()
 		}
 	}
+}
+
+// declineOtherTag postpones a popped job whose tag the consumer lacks, and reports whether it has. The caller holds r.mu.
+func (r *consumerRun) declineOtherTag(j *job) bool {
+	if tags := r.opts.FilterTags; len(tags) == 0 || slices.Contains(tags, j.d.Tag()) {
+		return false
+	}
+	why := fmt.Sprintf("this worker does not run the tag %q", j.d.Tag())
+	j.state, j.outcome = jobFinished, outcome{kind: OutcomeFailed, reason: why}
+	if delay, ok := clienthook.DeclinedDelay(int(j.d.Attempt)); ok {
+		j.outcome.kind, j.outcome.delay = OutcomePostponed, delay
+	}
+	r.otherTagWarning.Do(func() {
+		r.log.Warn("postponed a job whose tag this worker lacks", "tag", j.d.Tag(), "hint", "this is normal during a deployment; "+
+			"otherwise, remove the tag with leasemq group filter, or give workers with different tags different groups")
+	})
+	r.settle(j)
+	return true
+}
+
+// maxFilterConflicts is how often a pop is repeated after a new declaration, before a FILTER_CONFLICT ends the run. A new leader
+// refuses a pop with fewer tags than the filter has until the session has declared them, and two pops may be in flight.
+const maxFilterConflicts = 3
+
+func isFilterConflict(err error) bool {
+	e, ok := errors.AsType[*StatusError](err)
+	return ok && e.Status == StatusFilterConflict
 }

@@ -31,7 +31,7 @@ func TestJobThatOutlivesItsLease(t *testing.T) {
 			"the group allows 1s in all (--max-total)"},
 		{"max total, as long as a lease", protocol.GroupRules{InvisibleMs: 3000, MaxTotalMs: 3000}, client.ConsumerOptions{}, 2400 * time.Millisecond, 15 * time.Second, 3, 4,
 			"the group allows 3s in all (--max-total)"},
-		{"max renewals", protocol.GroupRules{InvisibleMs: 1000, MaxInvisibleMs: 60_000}, client.ConsumerOptions{}, 80 * time.Second, 2 * time.Minute, 2, 2,
+		{"max renewals", protocol.GroupRules{InvisibleMs: 1000, MaxInvisibleMs: 60_000, MaxRenewals: 3}, client.ConsumerOptions{}, 80 * time.Second, 2 * time.Minute, 2, 2,
 			"the group allows 3 renewals (--max-renewals)"},
 		{"no renewals", protocol.GroupRules{}, client.ConsumerOptions{NoRenewals: true}, 25 * time.Second, 2 * time.Minute, 4, 4,
 			"leases of 30s are not renewed (ConsumerOptions.NoRenewals)"},

@@ -15,21 +15,18 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// register retries Client.Register until it succeeds. If the group is missing and ConsumerOptions.Create is set, it
-// creates the group with the given options. All attempts use one nonce, so the broker treats them as one registration.
-// It returns nil, nil if ctx ends.
-func (k *Consumer) register(ctx context.Context, o *RegisterOptions, group GroupOptions, wait *backOff, logRetry func(string, error)) (*Session, error) {
+// register retries Client.Register until it succeeds. Before each attempt it calls announce, unless that is nil. If the group
+// is missing and ConsumerOptions.Create is set, it creates the group with the given rules. All attempts use one nonce, so the
+// broker treats them as one registration. It returns nil, nil if ctx ends.
+func (k *Consumer) register(ctx context.Context, o *RegisterOptions, rules protocol.GroupRules, announce func() error, wait *backOff, logRetry func(string, error)) (*Session, error) {
 	for {
 		var s *Session
-		err := k.awaitFilter(ctx, logRetry)
-		if err == nil {
-			err = k.stateRules(ctx, group)
-		}
+		err := k.awaitFilter(ctx, announce, logRetry)
 		if err == nil {
 			s, err = k.client.Register(ctx, k.group, *o)
 		}
 		if k.opts.Create && errors.Is(err, ErrGroupNotFound) {
-			if err = k.makeGroup(ctx, group); err == nil {
+			if err = k.client.putGroup(ctx, protocol.OpCreateGroup, k.group, rules); err == nil || errors.Is(err, ErrExists) {
 				continue
 			}
 		}
@@ -44,57 +41,6 @@ func (k *Consumer) register(ctx context.Context, o *RegisterOptions, group Group
 		logRetry("cannot register", err)
 		if !pause(ctx, wait.next()) {
 			return nil, nil
-		}
-	}
-}
-
-// stateRules applies the order or the fairness that the consumer asks for.
-func (k *Consumer) stateRules(ctx context.Context, o GroupOptions) error {
-	if !o.Ordered && !o.Fair {
-		return nil
-	}
-	request := protocol.GroupRequest{Name: k.group, Rules: protocol.GroupRules{Ordered: o.Ordered, Fair: o.Fair}}
-	return k.client.admin(ctx, protocol.OpStateRules, request.Validate(), &request, nil)
-}
-
-// makeGroup creates the group. It is not an error if another client has just created it.
-func (k *Consumer) makeGroup(ctx context.Context, o GroupOptions) error {
-	err := k.client.CreateGroupWith(ctx, k.group, o)
-	if errors.Is(err, ErrExists) {
-		return nil
-	}
-	return err
-}
-
-// DeclaredTask is a task that a consumer can run; see ConsumerOptions.Tasks.
-type DeclaredTask struct {
-	Name      string // the tag of the task's messages
-	Scheduled bool   // the consumer's program puts a schedule with this name
-}
-
-// declareTasks sends the consumer's tasks to the broker until the session ends. The broker keeps them in memory, so they
-// are sent again after a restart or a change of leader. No job depends on them, so a refusal is not an error.
-func (k *Consumer) declareTasks(s *Session) {
-	r := protocol.DeclareTasksRequest{Session: s.id, Topic: k.topic, Program: k.opts.Program}
-	for _, x := range k.opts.Tasks {
-		if len(r.Tasks) == protocol.MaxDeclaredTasks || x.Name == "" || len(x.Name) > protocol.MaxFieldBytes {
-			r.Partial = true
-		} else {
-			r.Tasks = append(r.Tasks, protocol.DeclaredTask{Tag: x.Name, Scheduled: x.Scheduled})
-		}
-	}
-	// The broker keeps one copy of equal lists.
-	slices.SortFunc(r.Tasks, func(a, b protocol.DeclaredTask) int { return strings.Compare(a.Tag, b.Tag) })
-	for wait := (backOff{}); s.ctx.Err() == nil; {
-		err := k.client.admin(s.ctx, protocol.OpDeclareTasks, r.Validate(), &r, nil)
-		// The first pop may have yet to create the topic.
-		if errors.Is(err, ErrTopicNotFound) || errors.Is(err, ErrDraining) {
-			pause(s.ctx, wait.next())
-			continue
-		}
-		select {
-		case <-s.redeclare:
-		case <-s.ctx.Done():
 		}
 	}
 }
@@ -277,7 +223,7 @@ func (r *consumerRun) checkProfile(ctx context.Context) {
 	}
 	r.warnIf(ctx, func(rules *protocol.GroupRules) bool { return !rules.Assigned && hasOnlyDefaults(rules, profile) },
 		"the group was created without the profile "+profile.Name+", so a job that keeps failing is retried forever",
-		"run leasemq group update "+r.k.group+" --profile "+profile.Name+"; a worker's profile applies only to a group that it creates")
+		"run leasemq group update "+r.k.group+" --profile "+profile.Name+"; a worker's profile fills only a group that version 0.12 or later has created, and needs the right to manage it")
 }
 
 // hasOnlyDefaults reports whether each rule that profile would set has its default value. Applying the profile then

@@ -256,7 +256,7 @@ func TestConsumerMakesItsGroupByProfile(t *testing.T) {
 	})
 }
 
-func TestConsumerWarnsOnceAboutAGroupWithoutItsProfile(t *testing.T) {
+func TestAConsumerThatCannotFillTheRulesWarnsOnceAboutAGroupWithoutItsProfile(t *testing.T) {
 	for name, x := range map[string]struct {
 		group    client.GroupOptions
 		profile  string
@@ -274,9 +274,13 @@ func TestConsumerWarnsOnceAboutAGroupWithoutItsProfile(t *testing.T) {
 				c, _ := h.process()
 				defer c.Close()
 				h.createJobs(c, x.group)
+				h.addUser("root", rootPassword)
+				h.addUser("shop", shopPassword, "consume topic:*", "consume group:*")
+				worker := h.as("shop", shopPassword)
+				defer worker.Close()
 				for range 2 {
 					o := client.ConsumerOptions{Create: true, Profile: x.profile}
-					stop := h.runConsumer(c, o, func(context.Context, *client.Delivery) error { return nil })
+					stop := h.runConsumer(worker, o, func(context.Context, *client.Delivery) error { return nil })
 					time.Sleep(time.Second)
 					stop()
 				}

@@ -155,10 +155,10 @@ func TestConsumerTopicDeleted(t *testing.T) {
 func TestConsumerTakesWhatFreeWorkersStart(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		h := newHeld()
-		s := stageFor(t, b, ConsumerOptions{Workers: 3, FilterTags: []string{"x"}, Start: StartLatest, Create: true, Invisible: time.Minute}).run(h.handle)
+		s := stageFor(t, b, ConsumerOptions{Workers: 3, Start: StartLatest, Create: true, Invisible: time.Minute}).run(h.handle)
 		var m protocol.PopRequest
 		r := s.expect(pops, &m)
-		if m.Session != 77 || m.Topic != "t" || m.Max != 3 || m.AwaitMs != 20_000 || m.InvisibleMs != 60_000 || len(m.FilterTags) != 1 ||
+		if m.Session != 77 || m.Topic != "t" || m.Max != 3 || m.AwaitMs != 20_000 || m.InvisibleMs != 60_000 ||
 			m.Start != protocol.StartLatest || r.Flags != protocol.FlagCreate {
 			t.Errorf("got %+v", m)
 		}

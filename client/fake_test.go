@@ -13,11 +13,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"go.uber.org/goleak"
+
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/testing/testbubble"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/protocol"
-	"go.uber.org/goleak"
 )
 
 func TestMain(m *testing.M) {
@@ -207,6 +208,8 @@ func (p *peer) serve(hello protocol.HelloAnswer, mute bool, bye *goodbye) {
 			close(p.chosen)
 		case r.Opcode == protocol.OpSetFilter && filter.Decode(r.body) == nil && filter.DryRun: // see checkFilter
 			p.answer(r, protocol.OK, &protocol.SetFilterAnswer{})
+		case r.Opcode == protocol.OpDeclare, r.Opcode == protocol.OpPutRules: // as a broker of version 0.11 does
+			p.refuse(r, protocol.Unsupported, "")
 		case r.Opcode == protocol.OpShowRules: // see askForLossLimit
 			p.refuse(r, protocol.NotAllowed, "")
 		case !first:

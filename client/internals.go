@@ -56,6 +56,19 @@ func (c clientInternals) GroupRules(ctx context.Context, name string) (protocol.
 	return c.Owner.groupRules(ctx, name)
 }
 
+func (c clientInternals) PutRules(ctx context.Context, create bool, group string, named, all protocol.GroupRules) error {
+	return c.Owner.putRules(ctx, create, group, named, all)
+}
+
+// DeclaringConsumer is Client.Consumer for a consumer that also declares the rules, tasks and schedules of stated.
+func (c clientInternals) DeclaringConsumer(group, topic string, o ConsumerOptions, stated protocol.DeclareRequest) *Consumer {
+	k := c.Owner.Consumer(group, topic, o)
+	k.stated = stated
+	return k
+}
+
+func (clientInternals) EncodeSchedule(s *Schedule) (*protocol.Schedule, error) { return s.request() }
+
 func (c clientInternals) HiddenGroups(ctx context.Context) (map[string]int, error) {
 	return c.Owner.hiddenGroups(ctx)
 }

@@ -179,7 +179,7 @@ func userWhileOthersWork(t *testing.T, user, password string, late time.Duration
 		if err := c.CreateTopicWith(ctx, "jobs", client.TopicOptions{Queues: 4}); err != nil {
 			t.Fatal(err)
 		}
-		must(t, c.CreateGroupWith(ctx, "g", client.GroupOptions{})) // with a session timeout of 10 s
+		must(t, c.CreateGroupWith(ctx, "g", client.GroupOptions{Heartbeats: "standard"})) // with a session timeout of 10 s
 		const senders, each = 8, 100
 		var handled, failed atomic.Int64
 		seen := sync.Map{}

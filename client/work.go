@@ -28,8 +28,8 @@ func BatchWait(d time.Duration) WorkOption { return func(o *ConsumerOptions) { o
 //
 // Wait for Work to return, or call Client.Close, before the process exits. Otherwise the exit can count as a crash.
 //
-// Work creates the topic and the group if they are missing. A new group gets the profile "jobs": an attempt may take 24
-// hours, and a job is dead after 25 failures.
+// Work creates the topic and the group if they are missing. The profile "jobs" fills the rules that nobody has set: an
+// attempt may take 24 hours, and a job is dead after 25 failures.
 //
 // Work is Consumer.Run with the options Create and Profile, and returns the same errors. If the shutdown has to
 // wait for handlers, Work logs that; see ConsumerOptions.FinishWithin. It refuses BatchSize and BatchWait with ErrInvalid.

@@ -2,6 +2,7 @@ package codec
 
 import (
 	"encoding/binary"
+	"slices"
 	"strconv"
 )
 
@@ -15,7 +16,7 @@ const (
 	PropertyInvisible = "leasemq-invisible-ms"
 	// PropertyPriority names the property that holds the priority of a message: high, normal or low.
 	PropertyPriority = "leasemq-priority"
-	// PropertyProgram names the property with which a worker marks the schedule of a task. It identifies the program.
+	// PropertyProgram names the property that marks a schedule which workers declare for a task. Its value means nothing.
 	PropertyProgram = "leasemq-program"
 )
 
@@ -56,6 +57,18 @@ func Program(payload []byte) string {
 		}
 	}
 	return ""
+}
+
+// WithProgram returns a payload whose last property is PropertyProgram, with the value that this version gives it.
+func WithProgram(payload []byte) ([]byte, error) {
+	var v View
+	if err := v.Parse(payload); err != nil {
+		return nil, err
+	}
+	m := v.Message()
+	m.Properties = slices.DeleteFunc(m.Properties, func(p Property) bool { return p.Name == PropertyProgram })
+	m.Properties = append(m.Properties, Property{Name: PropertyProgram, Value: "task"})
+	return m.Append(nil)
 }
 
 // StartWithin returns the value of PropertyStartWithin in a validated payload, or 0 if the message has no start

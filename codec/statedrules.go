@@ -1,6 +1,6 @@
 package codec
 
-// TypeStatedRules replaces the values of rules that the workers of a group have stated.
+// TypeStatedRules replaces the values of rules that the workers of a group have stated. Only version 0.11 writes it.
 const TypeStatedRules Type = 130
 
 // RowStatedRules is a StatedRules. It follows the row of its group.

@@ -141,6 +141,8 @@ func NewStateRecord(t Type) StateRecord {
 		return new(StatedRules)
 	case TypeKeyRate:
 		return new(KeyRate)
+	case TypeSources:
+		return new(Sources)
 	case TypeKeyLimit:
 		return new(KeyLimit)
 	case TypeSchedule:

@@ -18,7 +18,7 @@ type statedValues struct {
 
 func (s *statedValues) list() []codec.Rule { return s.values[:s.n] }
 
-// Stated returns the values of rules that the workers of a group have stated, oldest first.
+// Stated returns the values of rules that the workers of a group have stated to a broker of version 0.11.
 func (r *Registry) Stated(group uint32) []codec.Rule {
 	return slices.Clone(r.groups.At(r.groupIDs[group]).stated.list())
 }

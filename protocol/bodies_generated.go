@@ -451,6 +451,140 @@ func (m *DeadRequest) Decode(b []byte) error {
 }
 
 // Append appends the encoded body to dst.
+func (m *DeclareAnswer) Append(dst []byte) []byte {
+	dst = appendCount(dst, len(m.Overrides))
+	for i := range m.Overrides {
+		x := &m.Overrides[i]
+		dst = appendText(dst, x.Subject)
+		dst = appendText(dst, x.Declared)
+		dst = appendText(dst, x.Value)
+		dst = appendMedium(dst, truncate(x.Why, 1<<16-1))
+	}
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *DeclareAnswer) Decode(b []byte) error {
+	r := reader{b: b, body: "DECLARE answer"}
+	m.Overrides = resize(m.Overrides, r.count("overrides", 5, MaxOverrides))
+	for i := range m.Overrides {
+		r.entry("overrides", i)
+		x := &m.Overrides[i]
+		r.text("subject", MaxFieldBytes, &x.Subject)
+		r.text("declared", MaxFieldBytes, &x.Declared)
+		r.text("value", MaxFieldBytes, &x.Value)
+		r.set(r.medium("why", 1<<16-1), &x.Why)
+	}
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
+func (m *DeclareRequest) Append(dst []byte) []byte {
+	dst = appendU64(dst, m.Session)
+	dst = appendBool(dst, m.Create)
+	dst = appendBool(dst, m.Priorities)
+	dst = append(dst, m.MinFailures)
+	dst = appendU64(dst, m.MinTotalMs)
+	dst = appendShort(dst, m.Group)
+	dst = appendShort(dst, m.Topic)
+	dst = appendCount(dst, len(m.Rules))
+	for i := range m.Rules {
+		x := &m.Rules[i]
+		dst = append(dst, x.Number)
+		dst = appendU64(dst, x.Value)
+	}
+	dst = appendCount(dst, len(m.Profile))
+	for i := range m.Profile {
+		x := &m.Profile[i]
+		dst = append(dst, x.Number)
+		dst = appendU64(dst, x.Value)
+	}
+	dst = appendCount(dst, len(m.Tags))
+	for i := range m.Tags {
+		dst = appendShort(dst, m.Tags[i])
+	}
+	dst = appendCount(dst, len(m.Tasks))
+	for i := range m.Tasks {
+		x := &m.Tasks[i]
+		dst = appendU64(dst, uint64(x.Until))
+		dst = appendU32(dst, x.ForMs)
+		dst = appendBool(dst, x.Declared)
+		dst = appendShort(dst, x.Tag)
+	}
+	dst = appendCount(dst, len(m.Schedules))
+	for i := range m.Schedules {
+		x := &m.Schedules[i]
+		dst = appendBool(dst, x.StatesSkipIfOpen)
+		dst = appendU64(dst, x.Schedule.EveryMs)
+		dst = appendBool(dst, x.Schedule.SkipIfOpen)
+		dst = appendShort(dst, x.Schedule.Name)
+		dst = appendShort(dst, x.Schedule.Topic)
+		dst = appendShort(dst, x.Schedule.Cron)
+		dst = appendShort(dst, x.Schedule.Zone)
+		dst = appendMedium(dst, x.Schedule.Message)
+	}
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *DeclareRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "DECLARE request"}
+	m.Session = r.u64("session")
+	m.Create = r.bool("create")
+	m.Priorities = r.bool("priorities")
+	m.MinFailures = r.u8("min failures")
+	m.MinTotalMs = r.u64("min total ms")
+	r.text("group", MaxWireNameBytes, &m.Group)
+	r.text("topic", MaxWireNameBytes, &m.Topic)
+	m.Rules = resize(m.Rules, r.count("rules", 9, maxRuleValues))
+	for i := range m.Rules {
+		r.entry("rules", i)
+		x := &m.Rules[i]
+		x.Number = r.u8("number")
+		x.Value = r.u64("value")
+	}
+	r.list = ""
+	m.Profile = resize(m.Profile, r.count("profile", 9, maxRuleValues))
+	for i := range m.Profile {
+		r.entry("profile", i)
+		x := &m.Profile[i]
+		x.Number = r.u8("number")
+		x.Value = r.u64("value")
+	}
+	r.list = ""
+	m.Tags = resize(m.Tags, r.count("tags", 1, MaxFilterTags))
+	for i := range m.Tags {
+		r.entry("tags", i)
+		r.text("tags", MaxFieldBytes, &m.Tags[i])
+	}
+	r.list = ""
+	m.Tasks = resize(m.Tasks, r.count("tasks", 14, MaxDeclaredKeyRules))
+	for i := range m.Tasks {
+		r.entry("tasks", i)
+		x := &m.Tasks[i]
+		x.Until = UniqueUntil(r.u64("until"))
+		x.ForMs = r.u32("for ms")
+		x.Declared = r.bool("declared")
+		r.text("tag", MaxFieldBytes, &x.Tag)
+	}
+	r.list = ""
+	m.Schedules = resize(m.Schedules, r.count("schedules", 16, MaxDeclaredSchedules))
+	for i := range m.Schedules {
+		r.entry("schedules", i)
+		x := &m.Schedules[i]
+		x.StatesSkipIfOpen = r.bool("states skip if open")
+		x.Schedule.EveryMs = r.u64("every ms")
+		x.Schedule.SkipIfOpen = r.bool("skip if open")
+		r.text("name", MaxWireNameBytes, &x.Schedule.Name)
+		r.text("topic", MaxWireNameBytes, &x.Schedule.Topic)
+		r.text("cron", MaxFieldBytes, &x.Schedule.Cron)
+		r.text("zone", MaxFieldBytes, &x.Schedule.Zone)
+		x.Schedule.Message = r.medium("message", MaxScheduleMessageBytes)
+	}
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
 func (m *DeclareTasksRequest) Append(dst []byte) []byte {
 	dst = appendU64(dst, m.Session)
 	dst = appendShort(dst, m.Topic)
@@ -886,6 +1020,27 @@ func (m *GroupByKey) Decode(b []byte) error {
 			r.fail(Invalid, "unrated", 0, "is present but false")
 		}
 	}
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
+func (m *HandBackRequest) Append(dst []byte) []byte {
+	dst = append(dst, uint8(m.Subject))
+	dst = appendU64(dst, uint64(m.Rules))
+	dst = appendShort(dst, m.Group)
+	dst = appendShort(dst, m.Topic)
+	dst = appendShort(dst, m.Name)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *HandBackRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "HAND_BACK request"}
+	m.Subject = Subject(r.u8("subject"))
+	m.Rules = RuleSet(r.u64("rules"))
+	r.text("group", MaxWireNameBytes, &m.Group)
+	r.text("topic", MaxWireNameBytes, &m.Topic)
+	r.text("name", MaxFieldBytes, &m.Name)
 	return r.done()
 }
 
@@ -3370,6 +3525,48 @@ func (m *PullRequest) Decode(b []byte) error {
 }
 
 // Append appends the encoded body to dst.
+func (m *PutRulesRequest) Append(dst []byte) []byte {
+	dst = appendBool(dst, m.Create)
+	dst = appendShort(dst, m.Name)
+	dst = appendCount(dst, len(m.Named))
+	for i := range m.Named {
+		x := &m.Named[i]
+		dst = append(dst, x.Number)
+		dst = appendU64(dst, x.Value)
+	}
+	dst = appendCount(dst, len(m.Preset))
+	for i := range m.Preset {
+		x := &m.Preset[i]
+		dst = append(dst, x.Number)
+		dst = appendU64(dst, x.Value)
+	}
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *PutRulesRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "PUT_RULES request"}
+	m.Create = r.bool("create")
+	r.text("name", MaxWireNameBytes, &m.Name)
+	m.Named = resize(m.Named, r.count("named", 9, maxRuleValues))
+	for i := range m.Named {
+		r.entry("named", i)
+		x := &m.Named[i]
+		x.Number = r.u8("number")
+		x.Value = r.u64("value")
+	}
+	r.list = ""
+	m.Preset = resize(m.Preset, r.count("preset", 9, maxRuleValues))
+	for i := range m.Preset {
+		r.entry("preset", i)
+		x := &m.Preset[i]
+		x.Number = r.u8("number")
+		x.Value = r.u64("value")
+	}
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
 func (m *PutScheduleAnswer) Append(dst []byte) []byte {
 	dst = appendBool(dst, m.Created)
 	dst = appendBool(dst, m.Changed)
@@ -4282,6 +4479,30 @@ func (m *ShowShardsAnswer) Decode(b []byte) error {
 	for i := range m.Names {
 		r.entry("names", i)
 		r.text("names", MaxWireNameBytes, &m.Names[i])
+	}
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
+func (m *ShowSourcesAnswer) Append(dst []byte) []byte {
+	dst = appendCount(dst, len(m.Rules))
+	for i := range m.Rules {
+		x := &m.Rules[i]
+		dst = append(dst, x.Number)
+		dst = append(dst, uint8(x.Source))
+	}
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *ShowSourcesAnswer) Decode(b []byte) error {
+	r := reader{b: b, body: "SHOW_SOURCES answer"}
+	m.Rules = resize(m.Rules, r.count("rules", 2, maxRuleValues))
+	for i := range m.Rules {
+		r.entry("rules", i)
+		x := &m.Rules[i]
+		x.Number = r.u8("number")
+		x.Source = Source(r.u8("source"))
 	}
 	return r.done()
 }

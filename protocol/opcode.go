@@ -101,6 +101,11 @@ const (
 	OpPutUniqueRules  Opcode = 0x57
 	OpListUniqueRules Opcode = 0x58
 
+	OpDeclare     Opcode = 0x48
+	OpPutRules    Opcode = 0x49
+	OpHandBack    Opcode = 0x4a
+	OpShowSources Opcode = 0x4b
+
 	OpDeclareTasks Opcode = 0x78
 	OpListTasks    Opcode = 0x79
 

@@ -132,6 +132,11 @@ var opcodeTable = [256]opcodeRow{
 	OpChangeSchedule: {name: "CHANGE_SCHEDULE", traits: writes, action: "schedule pause"},
 	OpListSchedules:  {name: "LIST_SCHEDULES", traits: repeatable | lookup | listAnswer | aliasesFrame},
 
+	OpDeclare:     {name: "DECLARE", traits: writes | ofSession | repeatable | unthrottled | listAnswer},
+	OpPutRules:    {name: "PUT_RULES", traits: writes, action: "group update"},
+	OpHandBack:    {name: "HAND_BACK", traits: writes | repeatable, action: "group update"},
+	OpShowSources: {name: "SHOW_SOURCES", traits: repeatable},
+
 	OpShowShards: {name: "SHOW_SHARDS", traits: repeatable},
 	OpSetShards:  {name: "SET_SHARDS", traits: writes | repeatable, action: "shard set"},
 

@@ -34,6 +34,7 @@ func bodies() []Body {
 		&ListLeasesRequest{}, &ListLeasesAnswer{}, &ChangeLeaseRequest{}, &ChangeLeaseAnswer{}, &LeaseChanged{},
 		&ListHiddenAnswer{},
 		&DeclareTasksRequest{}, &ListTasksRequest{}, &ListTasksAnswer{},
+		&DeclareRequest{}, &DeclareAnswer{}, &PutRulesRequest{}, &HandBackRequest{}, &ShowSourcesAnswer{},
 		&FailRequest{},
 		&ShowShardsAnswer{}, &SetShardsRequest{},
 		&ShowOutboxAnswer{}, &ListMembersAnswer{}, &ChangeClusterRequest{},

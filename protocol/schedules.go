@@ -2,6 +2,7 @@ package protocol
 
 import (
 	"cmp"
+	"fmt"
 	"strings"
 )
 
@@ -25,6 +26,21 @@ type Schedule struct {
 	Cron       string // empty with EveryMs
 	Zone       string // the time zone of Cron; empty means UTC
 	Message    []byte // encoded as in SEND; after Decode it points into the body
+}
+
+// Flags formats the times of the schedule as flags of "leasemq schedule put".
+func (m *Schedule) Flags() string {
+	text := "--every " + TextOfMs(m.EveryMs)
+	if m.Cron != "" {
+		text = fmt.Sprintf("--cron %q", m.Cron)
+	}
+	if m.Zone != "" {
+		text += " --zone " + m.Zone
+	}
+	if m.SkipIfOpen {
+		text += " --skip-if-open"
+	}
+	return text
 }
 
 // PutScheduleAnswer reports what PUT_SCHEDULE did.

@@ -18,7 +18,7 @@ type DeclareTasksRequest struct {
 	Topic   string
 	Partial bool // the session can also run tasks that are not listed
 	Tasks   []DeclaredTask
-	// Program is the property leasemq-program of the schedules that the worker's program puts; only with FeaturePrograms.
+	// Program is sent by workers of version 0.11, and ignored; only with FeaturePrograms.
 	Program string
 }
 

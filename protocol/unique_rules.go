@@ -17,7 +17,7 @@ type UniqueRule struct {
 	// ForMs is the window. 0 stands for the topic's time with UniqueUntilWindow, and otherwise for no limit.
 	ForMs uint32
 	Tag   string
-	// Declared says that a worker has stored the rule for one of its tasks. Workers remove only such rules.
+	// Declared says that the rule comes from workers, and not from an operator. Workers change and remove only such rules.
 	Declared bool
 }
 
@@ -50,13 +50,17 @@ func (m *PutUniqueRulesRequest) Validate() error {
 	}
 	err := CheckExistingName("topic", m.Topic)
 	for _, x := range m.Rules {
-		err = cmp.Or(err, checkRuleTag(x.Tag), TopicRuleNumbered(TopicRuleUniqueUntil).check(uint64(x.Until)),
-			checkRange("unique key time", uint64(x.ForMs), 1, MaxUniqueForMs))
+		err = cmp.Or(err, x.check())
 	}
 	for _, tag := range m.Removed {
 		err = cmp.Or(err, checkRuleTag(tag))
 	}
 	return err
+}
+
+func (r UniqueRule) check() error {
+	return cmp.Or(checkRuleTag(r.Tag), TopicRuleNumbered(TopicRuleUniqueUntil).check(uint64(r.Until)),
+		checkRange("unique key time", uint64(r.ForMs), 1, MaxUniqueForMs))
 }
 
 func checkRuleTag(tag string) error {

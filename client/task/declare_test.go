@@ -101,13 +101,14 @@ func TestScheduleThatIsReplacedRightAfterItsCreationIsPutAgain(t *testing.T) {
 	})
 }
 
-func TestTaskTakesItsScheduleToANewTopic(t *testing.T) {
+func TestATaskThatMovesLeavesItsOldScheduleAndSaysSo(t *testing.T) {
 	withBroker(t, func(t *testing.T, b *testBroker) {
 		b.deploy(cleanupMux("a", nil))()
-		b.deploy(cleanupMux("b", []string{"c"}))
-		b.wantSchedules("cleanup on b")
-		b.deploy(cleanupMux("c", []string{"b"})) // while the old worker runs
-		b.wantSchedules("cleanup on c")
+		b.deploy(cleanupMux("b", []string{"a"}))
+		b.wantSchedules("cleanup on a", "cleanup.b on b")
+		if !b.schedules()[0].Undeclared || !strings.Contains(b.log.String(), "leasemq schedule delete cleanup") {
+			t.Errorf("nothing points to the old schedule:\n%s", &b.log)
+		}
 	})
 }
 
@@ -120,13 +121,9 @@ func TestWorkerKeepsSkipIfOpenUnlessTheTaskStatesIt(t *testing.T) {
 			}
 		}
 		want(false)
-		byOperator := b.schedules()[0].Schedule
-		byOperator.SkipIfOpen = true
-		_, err := b.client.PutSchedule(t.Context(), byOperator, client.PutScheduleOptions{})
-		check(t, err)
+		want(true, task.SkipIfOpen(true))
 		want(true)
 		want(false, task.SkipIfOpen(false))
-		want(true, task.SkipIfOpen(true))
 	})
 }
 
@@ -224,7 +221,7 @@ func TestAGroupHasRoomForTheTimeoutOfATask(t *testing.T) {
 		deploy(time.Hour, 72*time.Hour)
 		check(t, b.client.UpdateGroupWith(t.Context(), "tasks", client.GroupOptions{MaxTotal: 6 * time.Hour}))
 		deploy(72*time.Hour, 6*time.Hour)
-		if log := b.log.String(); strings.Count(log, "leasemq group update tasks --max-total 72h") != 1 {
+		if log := b.log.String(); strings.Count(log, "leasemq group update tasks --hand-back max-total") != 1 {
 			t.Errorf("the worker does not report the operator's limit once:\n%s", log)
 		}
 	})

@@ -22,21 +22,6 @@ func withoutSchedule(topic string) *task.Mux {
 	return &mux
 }
 
-// startDeclaring runs a consumer of the topic a that declares the task "cleanup" without a schedule.
-func (b *testBroker) startDeclaring(program string) (stop func()) {
-	ctx, cancel := context.WithCancel(b.t.Context())
-	ended := make(chan error)
-	o := client.ConsumerOptions{Program: program, Tasks: []client.DeclaredTask{{Name: "cleanup"}}}
-	go func() {
-		ended <- b.client.Consumer("a", "a", o).Run(ctx, func(context.Context, *client.Delivery) error { return nil })
-	}()
-	time.Sleep(2 * time.Second)
-	return func() {
-		cancel()
-		check(b.t, <-ended)
-	}
-}
-
 func (b *testBroker) wantSchedulesLater(want ...string) {
 	b.t.Helper()
 	time.Sleep(time.Minute)
@@ -66,12 +51,10 @@ func TestARemovedScheduleIsDeletedAfterTheDeployAndReturnsWithARollback(t *testi
 	})
 }
 
-func TestAScheduleStaysWithoutProofThatItsProgramHasRemovedIt(t *testing.T) {
+func TestAScheduleStaysWithoutProofThatItsTaskHasRemovedIt(t *testing.T) {
 	for name, run := range map[string]func(*testing.T, *testBroker){
-		"no worker":                    func(*testing.T, *testBroker) {},
-		"the task on another topic":    func(_ *testing.T, b *testBroker) { b.deploy(withoutSchedule("b")) },
-		"another program on the topic": func(t *testing.T, b *testBroker) { t.Cleanup(b.startDeclaring("another")) },
-		"a worker of 0.10":             func(t *testing.T, b *testBroker) { t.Cleanup(b.startDeclaring("")) },
+		"no worker":                 func(*testing.T, *testBroker) {},
+		"the task on another topic": func(_ *testing.T, b *testBroker) { b.deploy(withoutSchedule("b")) },
 		"a worker that has yet to declare its tasks, as after a restart": func(t *testing.T, b *testBroker) {
 			_, err := b.client.Register(t.Context(), "a", client.RegisterOptions{})
 			check(t, err)
@@ -84,7 +67,6 @@ func TestAScheduleStaysWithoutProofThatItsProgramHasRemovedIt(t *testing.T) {
 		},
 		"an operator's schedule": func(t *testing.T, b *testBroker) {
 			own := b.schedules()[0].Schedule
-			own.Message.Properties = nil
 			_, err := b.client.PutSchedule(t.Context(), own, client.PutScheduleOptions{})
 			check(t, err)
 			b.deploy(withoutSchedule("a"))

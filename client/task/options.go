@@ -43,7 +43,7 @@ func (o option) apply(t *declaration) { o(t) }
 func Topic(name string) Option { return option(func(t *declaration) { t.topic = name }) }
 
 // Retries allows a job n retries, so it is dead after n + 1 failed attempts. The range is 0 to 253. The group's limit on
-// failures applies too, and is the only limit without this option. A group that Mux.Work has created allows 25 failures,
+// failures applies too, and is the only limit without this option. By default, the group allows 25 failures,
 // which take about 18 hours. It allows more if a task of the topic needs them.
 func Retries(n int) Option { return option(func(t *declaration) { t.retries = &n }) }
 
@@ -57,9 +57,9 @@ func Timeout(d time.Duration) Option { return option(func(t *declaration) { t.ti
 // Cron has the broker send the task, with zero arguments, at each tick of a cron expression such as "30 2 * * *" or
 // "@hourly". zone is a time zone such as "Europe/Berlin", or empty for UTC.
 //
-// Mux.Work puts a client.Schedule with the task's name, which must therefore be valid as the name of a schedule. Each tick
+// Mux.Work declares a client.Schedule with the task's name, which must therefore be valid as the name of a schedule. Each tick
 // sends one job, however many workers run. The schedule stays if the task is removed from the program, so delete it with
-// "leasemq schedule delete". If another program has a schedule with that name on another topic, this one is named
+// "leasemq schedule delete". If another topic has a schedule with that name, this one is named
 // NAME.TOPIC; docs/reference/schedules.md has the rules.
 func Cron(expression, zone string) Option {
 	return option(func(t *declaration) { t.schedule = &client.Schedule{Cron: expression, Zone: zone} })

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"runtime/debug"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -23,12 +22,9 @@ import (
 // Work starts one consumer for each topic, so client.Handlers counts per topic, and calls of the option OnSettled for
 // different topics can overlap. For pools of different sizes, use one Mux per topic.
 //
-// Work first creates missing topics and groups, and puts the tasks' schedules. A new topic gets priorities. A new group
-// gets the option Profile, by default "jobs", with room for the tasks' Retries and Timeout. An existing group gets room
-// for a Timeout beyond the profile's limit, and Work logs a warning if its other limits are too low. The broker deletes the
-// schedule of a task that no longer has one.
-//
-// Work also stores each task's rule for unique keys, and removes the declared rule of a task that states none.
+// Work creates missing topics and groups. A new topic gets priorities. While Work runs, it declares the tasks' schedules, their
+// rules for unique keys, and the limits that their Retries and Timeout need. The option Profile, by default "jobs", fills
+// the other rules of the groups. Work logs a warning for a declared value that does not apply, as when an operator has set another.
 //
 // Errors: those of client.Consumer.Run, which stop all consumers; an error if the Mux is empty or a schedule is invalid;
 // an error if FilterTags or the filter of a group omits one of the tasks, because the group would skip its jobs;
@@ -48,12 +44,13 @@ func (mux *Mux) Work(ctx context.Context, c *client.Client, opts ...client.WorkO
 	retries := taskinfo.RetriesByTopic(mux)
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	if err := mux.declare(ctx, c, &o, retries); err != nil || ctx.Err() != nil {
-		return err
+	if _, err := protocol.ProfileNamed(o.Profile); err != nil {
+		return fmt.Errorf("%w: %w", client.ErrInvalid, err)
 	}
-	placed, err := declare.Schedules(ctx, c, o.Logger, mux.schedules(retries))
-	if err != nil || ctx.Err() != nil {
-		return err
+	for topic := range retries {
+		if err := declare.CheckFilter(ctx, c, o.Logger, topic, topic, mux.namesOf(topic), o.FilterTags); err != nil || ctx.Err() != nil {
+			return err
+		}
 	}
 
 	h, topics := logShutdown(ctx, &o, mux.handler(o.Logger)), slices.Sorted(maps.Keys(retries))
@@ -61,9 +58,13 @@ func (mux *Mux) Work(ctx context.Context, c *client.Client, opts ...client.WorkO
 	var consumers sync.WaitGroup
 	for i, topic := range topics {
 		o := o
-		o.Tasks, o.Program = mux.tasksOf(topic), declare.ProgramMark(programName())
-		consumer := c.Consumer(topic, topic, o)
-		go placed.Keep(ctx, c, o.Logger, topic, consumer)
+		o.Tasks = mux.tasksOf(topic)
+		consumer, err := mux.workerOf(topic).Consumer(c, topic, topic, o)
+		if err != nil {
+			errs[i] = err
+			stop()
+			break
+		}
 		consumers.Go(func() {
 			if err := consumer.Run(ctx, h); err != nil {
 				errs[i] = fmt.Errorf("tasks of topic %s: %w", topic, err)
@@ -100,75 +101,21 @@ func (mux *Mux) tasksOf(topic string) (list []client.DeclaredTask) {
 	return list
 }
 
-// groupOf returns what the options and the tasks say about the group of a topic.
-func (mux *Mux) groupOf(topic string, profile *protocol.Profile, o *client.ConsumerOptions) declare.Group {
-	g := declare.Group{Name: topic, Stated: protocol.GroupRules{Ordered: o.Ordered, Fair: o.Fair}, Retries: taskinfo.RetriesByTopic(mux)[topic]}
-	g.All = profile.Complete(g.Stated)
+// workerOf returns what the tasks of a topic declare.
+func (mux *Mux) workerOf(topic string) declare.Worker {
+	w := declare.Worker{Retries: taskinfo.RetriesByTopic(mux)[topic], Tasks: taskinfo.KeyRules(mux, topic)}
 	for _, r := range mux.routes {
-		if r.topic == topic {
-			g.Timeout = max(g.Timeout, r.timeout)
+		if r.topic != topic {
+			continue
+		}
+		if w.Timeout = max(w.Timeout, r.timeout); r.schedule != nil {
+			w.Schedules = append(w.Schedules, declare.Schedule{Schedule: *r.scheduleToPut(), StatesSkipIfOpen: r.skipIfOpen != nil})
 		}
 	}
-	return g
-}
-
-// declare checks the filters, and sets up the topics and groups. It returns nil if ctx ends.
-func (mux *Mux) declare(ctx context.Context, c *client.Client, o *client.ConsumerOptions, retries map[string]int) error {
-	profile, err := protocol.ProfileNamed(o.Profile)
-	if err != nil {
-		return fmt.Errorf("%w: %w", client.ErrInvalid, err)
-	}
-	for group := range retries {
-		if err := mux.prepareTopic(ctx, c, o, group); err != nil {
-			return err
-		}
-		g := mux.groupOf(group, profile, o)
-		switch current, err := g.Apply(ctx, c, o.Logger); {
-		case ctx.Err() != nil:
-			return nil
-		case err != nil:
-			return fmt.Errorf("cannot set up group %s: %w", group, err)
-		default:
-			g.WarnAboutLimits(o.Logger, current)
-		}
-	}
-	return nil
-}
-
-// schedules returns the schedules of the tasks. The keys of retries are the topics of all tasks.
-func (mux *Mux) schedules(retries map[string]int) (schedules []declare.Schedule) {
-	for _, r := range mux.routes {
-		if r.schedule != nil {
-			schedules = append(schedules, declare.Schedule{
-				Schedule: *r.scheduleToPut(), StatesSkipIfOpen: r.skipIfOpen != nil,
-				Program: programName(), ProgramTopics: slices.Collect(maps.Keys(retries)),
-			})
-		}
-	}
-	return schedules
-}
-
-func (mux *Mux) prepareTopic(ctx context.Context, c *client.Client, o *client.ConsumerOptions, topic string) error {
-	if err := declare.CheckFilter(ctx, c, o.Logger, topic, topic, mux.namesOf(topic), o.FilterTags); err != nil {
-		return err
-	}
-	keys := declare.Keys{Topic: topic, Priorities: o.Priorities, Rules: taskinfo.KeyRules(mux, topic)}
-	pending, err := keys.Apply(ctx, c, o.Logger)
-	if pending {
-		go keys.Retry(ctx, c, o.Logger)
-	}
-	return err
+	return w
 }
 
 // namesOf returns the sorted names of a topic's tasks.
 func (mux *Mux) namesOf(topic string) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(mux.routes)), func(name string) bool { return mux.routes[name].topic != topic })
-}
-
-// programName returns the import path of the main package, which stays the same from one deployment to the next.
-func programName() string {
-	if info, ok := debug.ReadBuildInfo(); ok && info.Path != "" {
-		return info.Path
-	}
-	return "a Go program"
 }

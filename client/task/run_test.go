@@ -150,12 +150,12 @@ func TestExistingGroupKeepsItsLimitAndRunWarns(t *testing.T) {
 		var mux task.Mux
 		task.Handle(&mux, task.New[task.None]("a", task.Retries(1)), doNothing)
 		b.startWorker(&mux)()
-		if log := b.log.Take(); strings.Contains(log, "fewer retries") {
+		if log := b.log.Take(); strings.Contains(log, "does not apply") {
 			t.Errorf("a warning although the limit is enough: %s", log)
 		}
 		task.Handle(&mux, task.New[task.None]("b", task.Retries(2)), doNothing)
 		b.startWorker(&mux)
-		if log := b.log.Take(); !strings.Contains(log, "group update tasks --max-failures 3") {
+		if log := b.log.Take(); !strings.Contains(log, "group update tasks --hand-back max-failures") {
 			t.Errorf("no warning: %s", log)
 		}
 	})

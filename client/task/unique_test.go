@@ -62,8 +62,12 @@ func TestStoredRuleFollowsDeploysAndRollbacks(t *testing.T) {
 	withBroker(t, func(t *testing.T, b *testBroker) {
 		other := task.New[task.None]("other", task.UniqueFor(time.Minute))
 		b.deploy(muxOf(other))
+		stopOld := func() {}
 		for _, window := range []time.Duration{time.Hour, 0, time.Hour, time.Second} {
-			b.deploy(muxOf(task.New[task.None]("charge", task.UniqueFor(window))))
+			stop := b.deploy(muxOf(task.New[task.None]("charge", task.UniqueFor(window))))
+			stopOld()
+			stopOld = stop
+			time.Sleep(time.Minute)
 			rules, err := plumbing.UniqueRules(t.Context(), b.client, "tasks")
 			check(t, err)
 			got := rules.Of("charge")

@@ -61,7 +61,9 @@ previous list. Users must exist already, because the file has no passwords.
 
 Keys and values are the flags of 'topic create', 'group create' and 'user add --limit'. 'leasemq export' writes such a file.
 An entry under "schedules" has the flags of 'schedule put' and a body, and replaces the whole schedule. A warning names
-the schedules that the file does not have, and --prune-schedules deletes them, whoever has created them.
+the schedules that the file does not have, and --prune-schedules deletes them, unless workers declare them.
+
+The rules of groups and the schedules in the file override what workers declare.
 
 The whole file is checked against the broker first; if it has a mistake, nothing is changed and the exit code is 2. If the
 broker refuses a change, the command stops there. It is safe to run it again.
@@ -73,7 +75,7 @@ broker refuses a change, the command stops there. It is safe to run it again.
 		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault),
 	}
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "print the changes without making them")
-	c.Flags().BoolVar(&options.PruneSchedules, "prune-schedules", false, "delete all schedules that the file does not have")
+	c.Flags().BoolVar(&options.PruneSchedules, "prune-schedules", false, "delete the schedules that the file does not have and that no worker declares")
 	c.Flags().BoolVar(&options.KeepQueues, "keep-queues", false,
 		"let a topic keep more queues than the file says, unless the file says 1")
 	c.Flags().StringVar(&previous, "previous", "",
@@ -180,9 +182,12 @@ func (a *app) exportCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "export",
 		Short: "Print topics, groups, bindings, schedules and users' rights as a file for 'leasemq apply'",
-		Long: `Prints every setting of the topics, groups, schedules and users as YAML, sorted by name; with -o json as JSON, which
+		Long: `Prints the settings of the topics, groups, schedules and users as YAML, sorted by name; with -o json as JSON, which
 'leasemq apply' reads too. The file has no passwords, stored messages, positions, pauses or limits of single keys:
 'leasemq backup' copies those. A warning names the groups and schedules that have such pauses or limits.
+
+The file omits the rules of groups that come from defaults, profiles or workers, so that workers still decide them after
+'leasemq apply'. It includes the schedules of tasks, which then override those in the code.
 
 The broker keeps only hashes of a filter's tags. If their names cannot be found (see 'leasemq group filter --help'), the
 binding is left out with a warning.`,

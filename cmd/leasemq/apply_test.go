@@ -164,7 +164,12 @@ func TestExportAndApplyCarryEveryRule(t *testing.T) {
 
 		// Every rule can also be set back: give all groups the rules of a default one.
 		at(t, source, "", "group", "create", "zz")
-		_, defaults, _ := strings.Cut(exported(t, source), "\n  zz:")
+		defaults := ` {invisible: 30s, max-invisible: 6h, max-renewals: 3, max-total: 0, heartbeat: 3s, session-timeout: 10s,
+    back-off: exponential, back-off-min: 1s, back-off-max: 5m, max-failures: -1, max-expiries: -1, max-session-losses: -1,
+    max-in-flight: 10000, hold: forever, ordered: false, assigned: false, dead-for: 720h, from: earliest, on-dead: free,
+    max-per-key: 0, max-key-rate: 0, key-rate-per: 1s, move-within: 30s, stalled-after: 10m, on-stalled: mark, max-rate: -1,
+    rate-per: 1s, fair: false}
+`
 		file := "groups:\n"
 		for _, name := range groups {
 			file += "  " + name + ":" + defaults
@@ -184,7 +189,7 @@ func TestExportTellsAnEnforcedLimitFromItsDefault(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		b := newBroker(t)
 		at(t, b, "", "group", "create", "g")
-		if text := exported(t, b); !strings.Contains(text, "max-failures: -1\n") {
+		if text := exported(t, b); strings.Contains(text, "max-failures") {
 			t.Errorf("without the limit:\n%s", text)
 		}
 		if got := applied(t, b, "groups: {g: {max-failures: 16}}").stdout; got != "updated group g\n  max-failures: -1 -> 16\n" {
@@ -216,7 +221,7 @@ groups:
 		}
 		r := applied(t, b, "topics: {t: {max-age: 30m}}\ngroups: {g: {invisible: 1m, topics: {t: {tags: [b]}}}}")
 		want := strings.NewReplacer("max-age: 1h", "max-age: 30m", "[a]", "[b]").Replace(before)
-		if got := exported(t, b); got != strings.Replace(want, " invisible: 30s", " invisible: 1m", 1) {
+		if got := exported(t, b); got != strings.Replace(want, "  g:\n", "  g:\n    invisible: 1m\n", 1) {
 			t.Errorf("before:\n%s\nafter:\n%s", before, got)
 		}
 		if !strings.Contains(r.stderr, "stricter max-age") || !strings.Contains(r.stderr, "gets narrower") {

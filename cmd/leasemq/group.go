@@ -42,9 +42,8 @@ type groupMode struct {
 func (a *app) groupCommand() *cobra.Command {
 	c := &cobra.Command{Use: "group", Short: "Create, change, show, list and delete consumer groups", Args: onlyCommands, RunE: needsSubcommand}
 	c.AddCommand(
-		a.groupChange("create", "created", "Create a group", plumbing.CreateGroup),
-		a.groupChange("update", "updated", "Change the given rules of a group and keep the others",
-			plumbing.UpdateGroup),
+		a.groupChange("create", "created", "Create a group"),
+		a.groupChange("update", "updated", "Change the given rules of a group and keep the others"),
 		a.groupPause(), a.groupResume(), a.groupReset(), a.groupFilter(), a.groupUnsubscribe(),
 		a.groupKey(), a.groupKeys(), a.groupSuspended(), a.groupList(), a.groupShow(), a.groupOffsets(), a.groupAdvise(), a.groupDelete(),
 	)
@@ -52,22 +51,33 @@ func (a *app) groupCommand() *cobra.Command {
 }
 
 // groupChange builds the commands "group create" and "group update", which take the same flags.
-func (a *app) groupChange(verb, done, short string, call func(context.Context, *client.Client, string, protocol.GroupRules) error) *cobra.Command {
+func (a *app) groupChange(verb, done, short string) *cobra.Command {
 	c := &cobra.Command{Use: verb + " NAME", Short: short, Args: oneName("group")}
+	c.Long = short + `.
+
+A rule that you name overrides what workers declare, until 'leasemq group update --hand-back RULE'.
+The values of --profile stay only until a worker states another.`
 	var existing ifNotExists
+	var handBack handBackFlag
 	if verb == "create" {
 		existing.addTo(c, "group")
+	} else {
+		c.Flags().Var(&handBack, "hand-back", "let workers decide these rules again, such as max-rate,ordered or all")
 	}
 	f := newRuleFlags(c.Flags())
 	heartbeats, profile := newHeartbeatsFlag(c.Flags()), newProfileFlag(c.Flags())
 	bindings := newBindFlags(c.Flags())
 	c.RunE = func(c *cobra.Command, args []string) error {
-		rules := profile.complete(heartbeats.complete(f.rules()))
+		named := heartbeats.complete(f.rules())
+		rules := profile.complete(named)
+		if handBack.rules&rules.Names() != 0 {
+			return usageError{errors.New("--hand-back names a rule that the command also sets")}
+		}
 		if err := bindings.check(c.Flags(), args[0]); err != nil {
 			return err
 		}
 		keepsRules := verb == "update" && rules == (protocol.GroupRules{})
-		if keepsRules && len(bindings.topics) == 0 {
+		if keepsRules && len(bindings.topics) == 0 && handBack.rules == 0 {
 			return usageError{errors.New("nothing to change: name a rule, as in --invisible 1m, or a --topic")}
 		}
 		return a.asks(func(ctx context.Context, conn *client.Client, args []string) error {
@@ -79,7 +89,7 @@ func (a *app) groupChange(verb, done, short string, call func(context.Context, *
 				if verb == "update" && rules != f.rules() {
 					before, _ = showEnforced(ctx, conn, args[0]) // the update reports what is wrong
 				}
-				switch err := call(ctx, conn, args[0], rules); {
+				switch err := plumbing.PutRules(ctx, conn, verb == "create", args[0], named, rules); {
 				case existing.accepts(err): // its topics are still bound, in case an earlier run was interrupted
 					done = "exists"
 				case err != nil:
@@ -89,6 +99,11 @@ func (a *app) groupChange(verb, done, short string, call func(context.Context, *
 				}
 				if before != nil {
 					a.noteUnnamedRules(ctx, conn, before, f)
+				}
+			}
+			if handBack.rules != 0 {
+				if err := plumbing.HandBack(ctx, conn, protocol.HandBackRequest{Subject: protocol.SubjectRules, Group: args[0], Rules: handBack.rules}); err != nil {
+					return err
 				}
 			}
 			if err := a.bind(ctx, conn, args[0], bindings); err != nil {

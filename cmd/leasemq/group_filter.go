@@ -17,6 +17,8 @@ import (
 	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // filterLine is the result of changing a group's tag filter.
@@ -34,16 +36,16 @@ type filterLine struct {
 
 func (a *app) groupFilter() *cobra.Command {
 	var topic string
-	var all, show, yes bool
+	var all, show, yes, handBack bool
 	var o client.FilterOptions
 	c := &cobra.Command{
-		Use: "filter NAME --topic T [--tag TAG ... | --all]", Short: "Show or change a group's tag filter for a topic",
+		Use: "filter NAME --topic T [--tag TAG ... | --all | --hand-back]", Short: "Show or change a group's tag filter for a topic",
 		Args: oneName("group"),
 		Long: `Shows or changes the tag filter with which a group reads a topic.
 
-A running consumer keeps working if it asks for all tags of the filter, or for no tags. To add a tag
-without a pause, start the consumers that name it, which wait for the filter, and then change the
-filter. To remove a tag, change the filter, and then deploy the consumers without it.
+Workers add the tags that they name, and postpone a job whose tag they lack. Only this command removes
+a tag: change the filter, and then deploy the workers without it. Once you have set the filter, a worker
+with a further tag waits until you add that tag, or until --hand-back lets workers add tags again.
 
 The gateway refuses RocketMQ consumers unless they ask for exactly the filter's tags. Always change
 the filter first, and then deploy them. New messages wait meanwhile.
@@ -68,6 +70,15 @@ It reports how many tags it could not name.`,
 			return nil
 		},
 		RunE: func(command *cobra.Command, args []string) error {
+			if handBack {
+				return a.asks(func(ctx context.Context, c *client.Client, args []string) error {
+					r := protocol.HandBackRequest{Subject: protocol.SubjectFilter, Group: args[0], Topic: topic}
+					if err := plumbing.HandBack(ctx, c, r); err != nil {
+						return err
+					}
+					return a.done("updated", "group", args[0])
+				})(command, args)
+			}
 			if show {
 				return a.asks(func(ctx context.Context, c *client.Client, args []string) error {
 					return a.showFilter(ctx, c, args[0], topic)
@@ -84,6 +95,10 @@ It reports how many tags it could not name.`,
 	flags.BoolVar(&all, "all", false, "remove the filter and deliver every message")
 	flags.BoolVar(&o.DryRun, "dry-run", false, "print the effect without changing anything")
 	flags.BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
+	flags.BoolVar(&handBack, "hand-back", false, "let workers add their tags again")
+	for _, other := range []string{"tag", "all", "dry-run"} {
+		c.MarkFlagsMutuallyExclusive("hand-back", other)
+	}
 	c.MarkFlagRequired("topic")
 	return c
 }

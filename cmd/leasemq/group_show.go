@@ -69,6 +69,7 @@ type groupShown struct {
 	Version         uint64       `json:"version"`
 	IdleMs          uint64       `json:"idle_ms"` // time since the group last had a session
 	Rules           *rulesShown  `json:"rules"`
+	Sources         sourcesShown `json:"sources,omitempty"`
 	Sessions        []sessionRow `json:"sessions"`
 	Topics          []topicWork  `json:"topics,omitempty"` // the backlog per topic
 	Demand          uint64       `json:"demand"`
@@ -105,6 +106,11 @@ func (a *app) groupShow() *cobra.Command {
 				return err
 			}
 			g := shown(info, stalled)
+			sources, err := plumbing.GroupSources(ctx, c, info.Name)
+			if err != nil {
+				return err
+			}
+			g.Sources = showSources(sources)
 			g.holdups = summary.Holdups(summary.ByGroup(backlog)[info.Name])
 			g.HeldUpBy = summary.Causes(g.holdups)
 			if g.Demand, err = plumbing.GroupDemand(ctx, c, info.Name); err != nil {
@@ -175,6 +181,7 @@ func shown(info *protocol.ShowGroupAnswer, stalled map[uint64]time.Duration) *gr
 func (g *groupShown) text(w io.Writer) {
 	fmt.Fprintf(w, "group %s\n", g.Name)
 	g.Rules.text(w)
+	g.Sources.text(w)
 	fmt.Fprintf(w, "idle, without a session\t%s\n", spelled(g.IdleMs))
 	fmt.Fprintf(w, "demand, in handlers\t%d\n", g.Demand)
 	if g.Rules.Assigned {

@@ -12,11 +12,13 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/manifest"
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/text/plaintext"
 	"github.com/leasemq/leasemq/internal/text/timetable"
 	"github.com/leasemq/leasemq/protocol"
@@ -37,6 +39,7 @@ func schedulePut(a *app) *cobra.Command {
 	var s client.Schedule
 	var file string
 	var send sendFlags
+	var handBack bool
 	c := &cobra.Command{
 		Use:   "put NAME --topic T (--cron EXPR [--zone Z] | --every D) [TEXT...]",
 		Short: "Create a schedule, or replace the one with this name",
@@ -49,12 +52,18 @@ A cron expression has five fields: minute, hour, day of month, month and day of 
 when the clocks change. An interval counts from 1970, so --every 1h ticks on the hour.
 
 The command replaces all settings of an existing schedule, and prints those that change. New times
-count from now, and a paused schedule stays paused. The command creates a missing topic with 8 queues.`,
+count from now, and a paused schedule stays paused. The command creates a missing topic with 8 queues.
+
+The schedule overrides the one that workers declare for a task with this name on this topic, until
+'leasemq schedule put NAME --hand-back'.`,
 		Example: `  leasemq schedule put nightly --topic reports --cron '30 2 * * *' --zone Europe/Berlin daily
   leasemq schedule put poll --topic imports --every 10m --skip-if-open`,
 		Args: func(c *cobra.Command, args []string) error { return oneName("schedule")(c, args[:min(len(args), 1)]) },
 		PreRunE: func(c *cobra.Command, args []string) (err error) {
 			s.Name, s.Message.Properties = args[0], send.properties
+			if handBack {
+				return checkHandBack(c, args)
+			}
 			if c.Flags().Changed("every") && s.Every == 0 {
 				return usageError{errors.New("--every 0 is below the minimum of 1 second")}
 			}
@@ -68,7 +77,13 @@ count from now, and a paused schedule stays paused. The command creates a missin
 			return nil
 		},
 		RunE: a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
-			return a.putSchedule(ctx, c, s)
+			if !handBack {
+				return a.putSchedule(ctx, c, s)
+			}
+			if err := plumbing.HandBack(ctx, c, protocol.HandBackRequest{Subject: protocol.SubjectSchedule, Name: s.Name}); err != nil {
+				return err
+			}
+			return a.done("updated", "schedule", s.Name)
 		}),
 	}
 	flags, m := c.Flags(), &s.Message
@@ -88,8 +103,19 @@ count from now, and a paused schedule stays paused. The command creates a missin
 	durationVar(flags, &m.StartWithin, "start-within", 0,
 		"`TIME` after its tick within which a job must start; otherwise it becomes a dead letter")
 	durationVar(flags, &m.Invisible, "invisible", 0, "lease `TIME` of the messages (default: the group's)")
-	c.MarkFlagRequired("topic")
+	flags.BoolVar(&handBack, "hand-back", false, "let the workers of the task decide the schedule again, or delete it")
+	c.MarkFlagsOneRequired("topic", "hand-back")
 	return c
+}
+
+// checkHandBack refuses the settings of a schedule beside --hand-back.
+func checkHandBack(c *cobra.Command, args []string) error {
+	alone := len(args) == 1
+	c.LocalFlags().VisitAll(func(f *pflag.Flag) { alone = alone && (!f.Changed || f.Name == "hand-back") })
+	if !alone {
+		return usageError{errors.New("--hand-back takes only the name of the schedule")}
+	}
+	return nil
 }
 
 func (a *app) putSchedule(ctx context.Context, c *client.Client, s client.Schedule) error {
@@ -197,6 +223,7 @@ type scheduleRow struct {
 	Problem       string          `json:"problem,omitempty"`
 	LastRun       string          `json:"last_run,omitempty"`
 	Undeclared    bool            `json:"undeclared,omitempty"`
+	Source        string          `json:"source"`
 	StartWithinMs int64           `json:"start_within_ms,omitempty"`
 	InvisibleMs   int64           `json:"invisible_ms,omitempty"`
 	Priority      client.Priority `json:"priority,omitempty"`
@@ -208,7 +235,7 @@ func newScheduleRow(s *client.ScheduleInfo) scheduleRow {
 	r := scheduleRow{
 		Name: s.Name, Topic: m.Topic, Cron: s.Cron, EveryMs: s.Every.Milliseconds(), SkipIfOpen: s.SkipIfOpen,
 		Next: s.Next, Last: s.Last, Sent: s.Sent, Skipped: s.Skipped, Missed: s.Missed, Problem: s.Problem,
-		Paused: s.Paused, LastRun: s.LastRun, Undeclared: s.Undeclared,
+		Paused: s.Paused, LastRun: s.LastRun, Undeclared: s.Undeclared, Source: plumbing.SourceOf(s.Declared),
 		StartWithinMs: m.StartWithin.Milliseconds(), InvisibleMs: m.Invisible.Milliseconds(), Priority: m.Priority,
 	}
 	if s.Cron != "" {
@@ -248,6 +275,7 @@ func scheduleList(a *app) *cobra.Command {
   SKIPPED    ticks that --skip-if-open skipped
   MISSED     ticks that were not sent because a later one was already due, as after downtime
   LAST RUN   the state of the job of the last tick
+  SOURCE     whether workers declare the schedule, or an operator has put it
 
 Standard error says why a schedule is not sending on time, and if no worker declares it any more.`,
 		Args: noArguments,
@@ -266,14 +294,14 @@ Standard error says why a schedule is not sending on time, and if no worker decl
 				}
 			}
 			return a.print(rows, func(w io.Writer) {
-				fmt.Fprintln(w, "SCHEDULE\tTOPIC\tWHEN\tNEXT TICK\tIN\tLAST TICK\tSENT\tSKIPPED\tMISSED\tLAST RUN")
+				fmt.Fprintln(w, "SCHEDULE\tTOPIC\tWHEN\tNEXT TICK\tIN\tLAST TICK\tSENT\tSKIPPED\tMISSED\tLAST RUN\tSOURCE")
 				for _, r := range rows {
 					next := tickText(r.Next, r.Zone)
 					if r.Paused {
 						next = "paused"
 					}
-					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%d\t%d\t%d\t%s\n", r.Name, r.Topic, r.when(),
-						next, untilTick(r.Next), tickText(r.Last, r.Zone), r.Sent, r.Skipped, r.Missed, cmp.Or(r.LastRun, "-"))
+					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%d\t%d\t%d\t%s\t%s\n", r.Name, r.Topic, r.when(),
+						next, untilTick(r.Next), tickText(r.Last, r.Zone), r.Sent, r.Skipped, r.Missed, cmp.Or(r.LastRun, "-"), r.Source)
 				}
 			})
 		}),
@@ -291,6 +319,9 @@ func scheduleDelete(a *app) *cobra.Command {
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
 			if err := c.DeleteSchedule(ctx, args[0]); err != nil {
 				return err
+			}
+			if s := findSchedule(ctx, c, args[0]); s != nil && s.Declared {
+				a.note("leasemq: running workers declare the schedule, so it exists again; leasemq schedule pause %s stops its ticks", s.Name)
 			}
 			return a.done("deleted", "schedule", args[0])
 		}),

@@ -144,7 +144,7 @@ func TestWorkerSaysThatOnlyAnotherShardTicksItsSchedule(t *testing.T) {
 		for shard, want := range map[string]string{"a": "it ticks only on shard b", "b": `msg="put a schedule"`} {
 			var log strings.Builder
 			logger := slog.New(slog.NewTextHandler(&log, nil))
-			_, err := declare.Schedules(within(t), dial(t, s[shard]), logger, []declare.Schedule{{Schedule: schedule}})
+			err := declare.Schedule{Schedule: schedule}.Put(within(t), dial(t, s[shard]), logger)
 			noError(t, err)
 			wantAll(t, log.String(), want)
 		}

@@ -64,7 +64,7 @@ func TestOneCommandAnswersEachQuestionAboutTasks(t *testing.T) {
 		want(`%DLQ%tasks  charge  copy of a dead letter`, "message", "search", "order_id:17")
 		id, _, _ := strings.Cut(at(t, b, "", "message", "search", "order_id:18").stdout, " ")
 		want(`render  tasks: done  {"order_id":18}`, "message", "search", id)
-		want(`nightly .* dead\n`, "schedule", "list")
+		want(`nightly .* dead +\w+\n`, "schedule", "list")
 
 		b.stop()
 		b.start()

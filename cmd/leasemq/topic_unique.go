@@ -19,6 +19,7 @@ type uniqueRuleShown struct {
 	Tag         string `json:"tag"`
 	UniqueForMs uint32 `json:"unique_for_ms,omitempty"`
 	UniqueUntil string `json:"unique_until"`
+	Source      string `json:"source"`
 
 	text string
 }
@@ -38,14 +39,14 @@ func (u *uniqueRulesShown) read(ctx context.Context, c *client.Client, topic str
 	}
 	*u = uniqueRulesShown{UniqueUnlimited: rules.Topic.ForMs == 0}
 	for _, x := range rules.Rules {
-		u.UniqueRules = append(u.UniqueRules, uniqueRuleShown{x.Tag, x.ForMs, x.Until.String(), x.String()})
+		u.UniqueRules = append(u.UniqueRules, uniqueRuleShown{x.Tag, x.ForMs, x.Until.String(), plumbing.SourceOf(x.Declared), x.String()})
 	}
 	return err
 }
 
 func (u *uniqueRulesShown) showTags(w io.Writer) {
 	for _, x := range u.UniqueRules {
-		fmt.Fprintf(w, "unique, tag %q\t%s\n", x.Tag, x.text)
+		fmt.Fprintf(w, "unique, tag %q\t%s (%s)\n", x.Tag, x.text, x.Source)
 	}
 }
 
@@ -53,17 +54,24 @@ func (a *app) topicUnique() *cobra.Command {
 	var tag string
 	var window time.Duration
 	var until client.UniqueUntil
-	var remove bool
+	var remove, handBack bool
 	cmd := &cobra.Command{
 		Use:   "unique NAME",
 		Short: "Set or remove the rule for the unique keys of one tag",
 		Long: `Sets the rule by which the messages with a tag hold their unique keys, instead of the topic's rule.
 'leasemq topic show' lists these rules.
 
-Workers store the rules of their tasks when they start. Use this command for a worker that lacks the
-right to manage the topic, for a tag that no task declares, or to remove the rule of a deleted task.`,
+Workers declare the rules of their tasks. A rule that you set overrides theirs until --hand-back. Use
+this command also for a worker that lacks the right to manage the topic, for a tag that no task
+declares, or to remove the rule of a deleted task.`,
 		Args: oneName("topic"),
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
+			if handBack {
+				if err := plumbing.HandBack(ctx, c, protocol.HandBackRequest{Subject: protocol.SubjectUniqueRule, Topic: args[0], Name: tag}); err != nil {
+					return err
+				}
+				return a.done("updated", "topic", args[0])
+			}
 			if window < 0 || window%time.Millisecond != 0 || window.Milliseconds() > protocol.MaxUniqueForMs {
 				return fmt.Errorf("%w: --unique-for must be whole milliseconds, at most 30 days", client.ErrInvalid)
 			}
@@ -81,10 +89,11 @@ right to manage the topic, for a tag that no task declares, or to remove the rul
 	cmd.Flags().StringVar(&tag, "tag", "", "the tag, which is the name of a task")
 	durationVar(cmd.Flags(), &window, "unique-for", 0, "how long a key is taken (default: the topic's time, or no limit with started and ended)")
 	addUniqueUntil(cmd, &until)
-	cmd.Flags().BoolVar(&remove, "remove", false, "let the tag follow the topic's rule again")
+	cmd.Flags().BoolVar(&remove, "remove", false, "let the tag follow the topic's rule again, unless workers declare one")
+	cmd.Flags().BoolVar(&handBack, "hand-back", false, "let workers decide the rule again")
 	_ = cmd.MarkFlagRequired("tag") // fails only for an unknown flag
-	cmd.MarkFlagsOneRequired("unique-for", "unique-until", "remove")
-	cmd.MarkFlagsMutuallyExclusive("remove", "unique-for")
-	cmd.MarkFlagsMutuallyExclusive("remove", "unique-until")
+	cmd.MarkFlagsOneRequired("unique-for", "unique-until", "remove", "hand-back")
+	cmd.MarkFlagsMutuallyExclusive("remove", "hand-back", "unique-for")
+	cmd.MarkFlagsMutuallyExclusive("remove", "hand-back", "unique-until")
 	return cmd
 }

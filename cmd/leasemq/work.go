@@ -228,11 +228,11 @@ func (a *app) workGuardCommand() *cobra.Command {
 // workRulesParser returns the parser for the group rules that a persistent process states. It applies defaultProfile
 // unless the process names a profile.
 func workRulesParser(defaultProfile string) work.ParseRules {
-	return func(values map[string]string) (stated, all protocol.GroupRules, err error) {
+	return func(values map[string]string) (stated protocol.GroupRules, err error) {
 		flags := pflag.NewFlagSet("rules", pflag.ContinueOnError)
 		rules, heartbeats, profile := newRuleFlags(flags), newHeartbeatsFlag(flags), newProfileFlag(flags)
 		if err := profile.Set(defaultProfile); err != nil {
-			return stated, all, err
+			return stated, err
 		}
 		var names []string
 		flags.VisitAll(func(f *pflag.Flag) {
@@ -246,19 +246,19 @@ func workRulesParser(defaultProfile string) work.ParseRules {
 				if near, ok := nearest.Of(name, names); ok {
 					err = fmt.Errorf("%w; did you mean %s?", err, near)
 				}
-				return stated, all, err
+				return stated, err
 			}
 			if err := flags.Lookup(name).Value.Set(values[name]); err != nil {
-				return stated, all, fmt.Errorf("invalid value %.40q for the rule %s: %w", values[name], name, err)
+				return stated, fmt.Errorf("invalid value %.40q for the rule %s: %w", values[name], name, err)
 			}
 			// The broker would read this 0 as "use the default".
 			if f, ok := flags.Lookup(name).Value.(*ruleFlag); ok && f.value == 0 && f.rule.Default != 0 {
-				return stated, all, fmt.Errorf("the rule %s cannot be 0", name)
+				return stated, fmt.Errorf("the rule %s cannot be 0", name)
 			}
 		}
 		stated = heartbeats.complete(rules.rules())
-		all = profile.complete(stated)
-		return stated, all, cmp.Or(all.Validate(), all.CheckPeriods())
+		all := profile.complete(stated)
+		return stated, cmp.Or(all.Validate(), all.CheckPeriods())
 	}
 }
 

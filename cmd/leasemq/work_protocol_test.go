@@ -294,7 +294,7 @@ func TestWorkMakesRoomForRetriesOrWarns(t *testing.T) {
 		if rules, err := clienthook.Of(w.client).GroupRules(within(t), group); err != nil || rules.MaxFailures != want {
 			t.Errorf("group %s allows %d failures, want %d; %v", group, rules.MaxFailures, want, err)
 		}
-		if warned := strings.Contains(p.stderr(), "update "+group+" --max-failures"); warned != (want < 25) {
+		if warned := regexp.MustCompile("group=" + group + " .*setting=max-failures").MatchString(p.stderr()); warned != (want < 25) {
 			t.Errorf("group %s: warned is %v:\n%s", group, warned, p.stderr())
 		}
 	}
@@ -313,22 +313,22 @@ func TestWorkStatedRules(t *testing.T) {
 	if kept, err := clienthook.Of(w.client).GroupRules(within(t), "g"); err != nil || kept.MaxFailures != 7 {
 		t.Errorf("the existing group has %+v: %v", kept, err)
 	}
-	if log := p.stderr(); strings.Count(log, "keeps its rule") != 1 || !strings.Contains(log, "rule=max-failures value=7 stated=3") {
+	if log := p.stderr(); strings.Count(log, "does not apply") != 1 || !strings.Contains(log, "setting=max-failures declared=3 value=7") {
 		t.Error("the log must have exactly one warning, about max-failures")
 	}
 }
 
-func TestWorkWarnsOnceAboutEachGroupWithoutItsProfile(t *testing.T) {
+func TestWorkFillsTheRulesOfEachGroupFromItsProfile(t *testing.T) {
 	t.Parallel()
 	w := newWorkTest(t)
 	for _, group := range []string{"plain", "stated"} {
 		at(t, w.broker, "", "group", "create", group)
 	}
-	p := w.drain(`ready ',"subscriptions":[{"group":"g"},{"group":"plain"},{"group":"stated","rules":{"profile":"events"}}]'; next`,
+	w.drain(`ready ',"subscriptions":[{"group":"plain"},{"group":"stated","rules":{"profile":"events"}}]'; next`,
 		"--persistent", "--workers", "2")
-	for hint, want := range map[string]int{"g --profile": 0, "plain --profile jobs": 1, "stated --profile events": 1} {
-		if n := strings.Count(p.stderr(), "group update "+hint); n != want {
-			t.Errorf("the log has %q %d times, want %d", hint, n, want)
+	for group, want := range map[string]uint8{"plain": 25, "stated": 16} {
+		if rules, err := clienthook.Of(w.client).GroupRules(within(t), group); err != nil || rules.MaxFailures != want {
+			t.Errorf("group %s allows %d failures, want %d; %v", group, rules.MaxFailures, want, err)
 		}
 	}
 }

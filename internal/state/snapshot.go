@@ -34,6 +34,7 @@ type View struct {
 	schedules *Schedules
 	steps     *steptable.View
 	former    *formerTopics
+	sources   *Sources
 }
 
 // Freeze returns a view of the state, which is valid until Thaw. It copies only page tables; a page is copied when the
@@ -46,7 +47,7 @@ func (st *State) Freeze() *View {
 	}
 	v.format.Version, v.clocks, v.users = st.Format(), st.Clocks, st.Users.Rules()
 	v.assigned, v.backup, v.site = st.Assigned.Freeze(), st.Backup, st.site
-	v.shards = st.Shards()
+	v.shards, v.sources = st.Shards(), st.Sources.copy()
 	v.schedules, v.steps, v.former = st.Schedules.Copy(), st.Steps.Freeze(), st.former.copy()
 	return v
 }
@@ -107,6 +108,9 @@ func (v *View) Rows(emit Emit) error {
 		return err
 	}
 	if err := v.assigned.Rows(emit); err != nil {
+		return err
+	}
+	if err := v.sources.rows(emit); err != nil {
 		return err
 	}
 	if err := v.former.rows(emit); err != nil {
@@ -231,6 +235,12 @@ func (l *Loader) loadRow(kind codec.RowKind, b []byte) error {
 			return err
 		}
 		return l.st.Sessions.SetStated(&r)
+	case codec.RowSources:
+		var r codec.Sources
+		if err := r.Decode(b); err != nil {
+			return err
+		}
+		return l.st.setSources(&r)
 	case codec.RowSessionOwner:
 		var r codec.SessionOwner
 		if err := r.Decode(b); err != nil {

@@ -51,6 +51,7 @@ type State struct {
 	Assigned *assign.Table // queue ownership in assigned groups
 
 	Schedules Schedules
+	Sources   Sources
 
 	// former only affects the demand of groups. Hash omits it, because snapshots before format 11 lack it.
 	former formerTopics
@@ -269,6 +270,8 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 		st.Leases.Commit(r, h.LeaseMs)
 	case *codec.StatedRules:
 		return st.Sessions.SetStated(r)
+	case *codec.Sources:
+		return st.setSources(r)
 	case *codec.SessionOwner:
 		st.Sessions.Owner(r)
 	case *codec.User:
@@ -323,6 +326,7 @@ func (st *State) applyTopic(h *codec.Header, r *codec.Topic) {
 		st.Stored.DropTopic(r.ID)
 		st.Delayed.DropTopic(r.ID)
 		st.Schedules.dropTopic(r.ID)
+		st.Sources.drop(0, r.ID)
 		for _, sub := range st.Leases.SubsOf(r.ID) {
 			st.former.add(st.Leases.At(sub).Group, string(r.Name))
 		}
@@ -355,6 +359,7 @@ func (st *State) applyGroup(h *codec.Header, r *codec.Group) {
 		st.Leases.Drop(r.ID, 0)
 		st.former.forget(r.ID, func(string) bool { return true })
 		st.Leases.DropKeyRules(r.ID)
+		st.Sources.drop(r.ID, 0)
 	}
 }
 

@@ -1,7 +1,6 @@
 package work
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"strings"
@@ -14,9 +13,9 @@ import (
 // statedRules are the group rules of a ready line. Each value is a string, number or boolean in the syntax of its flag.
 type statedRules map[string]json.RawMessage
 
-// ParseRules converts flags of "leasemq group create", given by name without dashes, to rules. stated has the rules that
-// the flags set one by one, and all also has those of the profile.
-type ParseRules func(flags map[string]string) (stated, all protocol.GroupRules, err error)
+// ParseRules converts flags of "leasemq group create", given by name without dashes, to the rules that they set one by one. It
+// also checks the flag "profile".
+type ParseRules func(flags map[string]string) (protocol.GroupRules, error)
 
 // flagsByGroup merges the rules of the subscriptions of each group. It omits groups without rules.
 func flagsByGroup(subscriptions []subscription) (map[string]map[string]string, error) {
@@ -38,36 +37,19 @@ func flagsByGroup(subscriptions []subscription) (map[string]map[string]string, e
 	return groups, nil
 }
 
-// prepareGroups creates or changes the groups for which a process has stated rules, retries or timeouts. It waits for a
-// broker that is down until ctx ends. An error means that a restart of the process would not help.
-func (r *runner) prepareGroups(ctx context.Context, subscriptions []subscription) error {
-	groups, err := r.groupsOf(subscriptions)
-	if err != nil {
-		return err
-	}
-	for _, g := range groups {
-		current, err := g.Apply(ctx, r.client, r.Logger)
-		if ctx.Err() != nil {
-			return nil
-		}
-		if err != nil {
-			return fmt.Errorf("cannot set up group %s with the stated rules: %w", g.Name, err)
-		}
-		r.warnAboutDifferences(g.Name, g.Stated, current)
-		if _, warned := r.ruleWarnings.LoadOrStore(g.Name+" limits", true); !warned {
-			g.WarnAboutLimits(r.Logger, current)
-		}
-	}
-	return nil
+// statedGroup is what all subscriptions of a group say about it.
+type statedGroup struct {
+	declare.Worker
+	profile string // or empty
 }
 
-// groupsOf returns what the subscriptions say about their groups, by name. It omits the groups of which they say nothing.
-func (r *runner) groupsOf(subscriptions []subscription) (map[string]declare.Group, error) {
+// groupsOf returns what the subscriptions say about their groups, by name.
+func (r *runner) groupsOf(subscriptions []subscription) (map[string]statedGroup, error) {
 	flags, err := flagsByGroup(subscriptions)
 	if err != nil {
 		return nil, err
 	}
-	groups := map[string]declare.Group{}
+	groups := map[string]statedGroup{}
 	for _, s := range subscriptions {
 		g := groups[s.Group]
 		for tag, n := range s.Retries {
@@ -79,34 +61,13 @@ func (r *runner) groupsOf(subscriptions []subscription) (map[string]declare.Grou
 		for _, ms := range s.TimeoutsMs {
 			g.Timeout = max(g.Timeout, time.Duration(ms)*time.Millisecond)
 		}
-		if g == (declare.Group{}) && flags[s.Group] == nil {
-			continue
+		if flags[s.Group] != nil {
+			if g.Stated, err = r.ParseRules(flags[s.Group]); err != nil {
+				return nil, fmt.Errorf("group %s: %w", s.Group, err)
+			}
+			g.profile = flags[s.Group]["profile"]
 		}
-		if g.Stated, g.All, err = r.ParseRules(flags[s.Group]); err != nil {
-			return nil, fmt.Errorf("group %s: %w", s.Group, err)
-		}
-		if profile, ok := flags[s.Group]["profile"]; ok {
-			r.profiles.Store(s.Group, profile)
-		}
-		g.Name = s.Group
 		groups[s.Group] = g
 	}
 	return groups, nil
-}
-
-// warnAboutDifferences logs each stated rule that the group does not have.
-func (r *runner) warnAboutDifferences(group string, stated, current protocol.GroupRules) {
-	wanted := stated.Merge(current)
-	for i := range protocol.Rules {
-		x := &protocol.Rules[i]
-		has, wants := x.Text(x.Get(&current)), x.Text(x.Get(&wanted))
-		if has == wants || x.Flag == "" || x.Unit == protocol.Moment { // "latest" is stored as a time
-			continue
-		}
-		if _, warned := r.ruleWarnings.LoadOrStore(group+" "+x.Flag, true); !warned {
-			r.Logger.Warn("the group exists and keeps its rule, which differs from the stated one",
-				"group", group, "rule", x.Flag, "value", has, "stated", wants,
-				"hint", fmt.Sprintf("change it with leasemq group update %s --%s", group, x.Flag))
-		}
-	}
 }

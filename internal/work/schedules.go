@@ -24,59 +24,43 @@ type statedSchedule struct {
 	Tag        string `json:"tag"`
 	Priority   string `json:"priority"`
 	Body       string `json:"body"`
-
-	Program       string   `json:"program"`
-	ProgramTopics []string `json:"program_topics"`
 }
 
-// keepSchedules runs declare.Placed.Keep for the schedules that the process of a subscription declares.
-func (r *runner) keepSchedules(ctx context.Context, s *subscription, consumer *client.Consumer) {
-	var placed declare.Placed
-	for _, value := range r.placed.Range {
-		if x := value.(client.Schedule); slices.Contains(s.declared, client.DeclaredTask{Name: x.Message.Tag, Scheduled: true}) {
-			placed = append(placed, x)
-		}
+func (r *runner) scheduleOf(x statedSchedule, ready *readiness) (declare.Schedule, error) {
+	const maxEveryMs = 1 << 40 // far above the broker's limit, and small enough for a time.Duration
+	if x.EveryMs < 0 || x.EveryMs > maxEveryMs {
+		return declare.Schedule{}, fmt.Errorf("schedule %s: every_ms is out of range", x.Name)
 	}
-	placed.Keep(ctx, r.client, r.Logger, s.Topic, consumer)
+	m := client.Message{Topic: cmp.Or(x.Topic, r.Topic), Tag: x.Tag, Body: []byte(x.Body)}
+	wantsPriorities := func(s subscription) bool { return s.Topic == m.Topic && s.Priorities }
+	if x.Priority != "" || slices.ContainsFunc(ready.subscriptions, wantsPriorities) {
+		m.Properties = []client.Property{{Name: codec.PropertyPriority, Value: cmp.Or(x.Priority, "normal")}}
+	}
+	return declare.Schedule{
+		Schedule: client.Schedule{
+			Name: x.Name, Cron: x.Cron, Zone: x.Zone, Every: time.Duration(x.EveryMs) * time.Millisecond,
+			SkipIfOpen: x.SkipIfOpen != nil && *x.SkipIfOpen, Message: m,
+		},
+		StatesSkipIfOpen: x.SkipIfOpen != nil,
+	}, nil
 }
 
-// putSchedules puts the schedules of a ready line, each only once per run. Otherwise every replaced process of an old
+// putSchedules puts schedules that belong to no task, each only once per run. Otherwise every replaced process of an old
 // deployment would undo the changes of a newer one. An error means that a restart of the process would not help.
-func (r *runner) putSchedules(ctx context.Context, ready *readiness) error {
-	var stated []declare.Schedule
-	var keys []string
-	for _, x := range ready.schedules {
+func (r *runner) putSchedules(ctx context.Context, stated []statedSchedule, ready *readiness) error {
+	for _, x := range stated {
 		key, _ := json.Marshal(x)
 		if _, done := r.declared.Load("schedule " + string(key)); done {
 			continue
 		}
-		const maxEveryMs = 1 << 40 // far above the broker's limit, and small enough for a time.Duration
-		if x.EveryMs < 0 || x.EveryMs > maxEveryMs {
-			return fmt.Errorf("schedule %s: every_ms is out of range", x.Name)
+		s, err := r.scheduleOf(x, ready)
+		if err == nil {
+			err = s.Put(ctx, r.client, r.Logger)
 		}
-		m := client.Message{Topic: cmp.Or(x.Topic, r.Topic), Tag: x.Tag, Body: []byte(x.Body)}
-		wantsPriorities := func(s subscription) bool { return s.Topic == m.Topic && s.Priorities }
-		if x.Priority != "" || slices.ContainsFunc(ready.subscriptions, wantsPriorities) {
-			m.Properties = []client.Property{{Name: codec.PropertyPriority, Value: cmp.Or(x.Priority, "normal")}}
+		if err != nil || ctx.Err() != nil {
+			return err
 		}
-		keys = append(keys, "schedule "+string(key))
-		stated = append(stated, declare.Schedule{
-			Schedule: client.Schedule{
-				Name: x.Name, Cron: x.Cron, Zone: x.Zone, Every: time.Duration(x.EveryMs) * time.Millisecond,
-				SkipIfOpen: x.SkipIfOpen != nil && *x.SkipIfOpen, Message: m,
-			},
-			StatesSkipIfOpen: x.SkipIfOpen != nil, Program: x.Program, ProgramTopics: x.ProgramTopics,
-		})
-	}
-	placed, err := declare.Schedules(ctx, r.client, r.Logger, stated)
-	if err != nil || ctx.Err() != nil {
-		return err
-	}
-	for _, s := range placed {
-		r.placed.Store(s.Name, s)
-	}
-	for _, key := range keys {
-		r.declared.Store(key, true)
+		r.declared.Store("schedule "+string(key), true)
 	}
 	return nil
 }

@@ -88,14 +88,7 @@ func (r *runner) runPersistent(index int) lifetime {
 		hint.Stop()
 		r.Logger.Info("a process is ready", "worker", index, "pid", p.pid())
 		readyAt := time.Now()
-		err := r.prepareTopics(usable, ready.subscriptions)
-		if err == nil {
-			err = r.prepareGroups(usable, ready.subscriptions)
-		}
-		if err == nil {
-			err = r.putSchedules(usable, ready)
-		}
-		if err != nil {
+		if err := r.prepare(usable, ready); err != nil {
 			r.fail(err)
 		}
 		var consumers sync.WaitGroup

@@ -1,7 +1,6 @@
 package work
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -32,8 +31,7 @@ func (s statedKeys) ruleFor(task string) declare.KeyRule {
 }
 
 // keysOf returns what a subscription states about the unique keys of its tasks.
-func keysOf(s *subscription) (declare.Keys, error) {
-	keys := declare.Keys{Topic: s.Topic, Priorities: s.Priorities}
+func keysOf(s *subscription) (keys []declare.KeyRule, err error) {
 	if err := s.statedKeys.check(); err != nil {
 		return keys, fmt.Errorf("topic %s: %w", s.Topic, err)
 	}
@@ -47,30 +45,10 @@ func keysOf(s *subscription) (declare.Keys, error) {
 	}
 	for _, task := range s.Tasks {
 		if s.UniqueRules != nil {
-			keys.Rules = append(keys.Rules, s.UniqueRules[task].ruleFor(task))
-		} else if s.statedKeys != (statedKeys{}) {
-			keys.Rules = append(keys.Rules, s.ruleFor(task))
+			keys = append(keys, s.UniqueRules[task].ruleFor(task))
+		} else {
+			keys = append(keys, s.ruleFor(task))
 		}
 	}
 	return keys, nil
-}
-
-// declareKeys stores what a subscription states about unique keys. If the broker cannot store that yet, it goes on trying
-// until the run stops or a later process states something else.
-func (r *runner) declareKeys(ctx context.Context, s *subscription, keys declare.Keys) error {
-	retrying, cancel := context.WithCancel(r.stopping)
-	if earlier, ok := r.declared.Swap("keys "+s.Topic+" "+s.Group, cancel); ok {
-		earlier.(context.CancelFunc)()
-	}
-	if len(keys.Rules) == 0 {
-		if s.UniqueRules != nil {
-			return nil
-		}
-		return declare.TopicKeys(ctx, r.client, r.Logger, s.Topic, s.ruleFor(""), s.Priorities)
-	}
-	pending, err := keys.Apply(ctx, r.client, r.Logger)
-	if pending {
-		go keys.Retry(retrying, r.client, r.Logger)
-	}
-	return err
 }

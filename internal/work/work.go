@@ -9,6 +9,7 @@
 package work
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -24,6 +25,7 @@ import (
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/work/attempt"
 	"github.com/leasemq/leasemq/internal/work/declare"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // Options configure Run.
@@ -72,13 +74,14 @@ type subscription struct {
 	Priorities  bool                  `json:"priorities"`
 	Retries     map[string]int        `json:"retries"` // by the tag of a message
 	Tasks       []string              `json:"tasks"`   // all tags that the process can run
-	Program     string                `json:"program"` // see declare.Schedule
 	statedKeys                        // of all Tasks, or without those of the topic
 	UniqueRules map[string]statedKeys `json:"unique_rules"` // by task; replaces statedKeys
 	TimeoutsMs  map[string]int64      `json:"timeouts_ms"`  // by the tag of a message
 	Steps       stepTags              `json:"steps"`
 
 	declared []client.DeclaredTask // see tasksOf
+	worker   declare.Worker        // see prepare
+	profile  string
 }
 
 // readiness is what a ready line asks for.
@@ -101,10 +104,7 @@ type runner struct {
 	stopping context.Context // ends when no more messages are to be popped
 	stop     context.CancelFunc
 
-	ruleWarnings  sync.Map // the group rules that the log has warned about
-	profiles      sync.Map // by group, the name of the profile that a process has stated
 	declared      sync.Map // the schedules and subscriptions that this run has declared, as text
-	placed        sync.Map // by name, the client.Schedule of each task that this run has put
 	socketWarning sync.Once
 
 	postponementMinute atomic.Int64 // of the latest warning about a job with steps
@@ -190,21 +190,19 @@ func (r *runner) consume(ctx context.Context, s subscription, drain <-chan struc
 	r.mu.Unlock()
 	o := r.Consumer
 	o.Workers, o.Priorities, o.Drain, o.Logger = s.Concurrency, s.Priorities, drain, r.Logger
-	o.Tasks, o.Program = s.declared, declare.ProgramMark(s.Program)
-	if stated, ok := r.profiles.Load(s.Group); ok {
-		o.Profile = stated.(string)
-	}
+	o.Tasks, o.Profile = s.declared, cmp.Or(s.profile, o.Profile)
 	// A cancelled handler returns after SIGKILL at the latest. The rest is a margin for the kernel.
 	o.StopWithin = 2*r.KillAfter + 10*time.Second
-	consumer := r.client.Consumer(s.Group, s.Topic, o)
-	whileConsuming, done := context.WithCancel(ctx)
-	defer done()
-	go r.keepSchedules(whileConsuming, &s, consumer)
+	consumer, err := s.worker.Consumer(r.client, s.Group, s.Topic, o)
+	if err != nil {
+		r.fail(err)
+		return
+	}
 	h = withTimeouts(r.withSteps(h, s.Steps), s.TimeoutsMs)
 	if registered != nil {
 		defer watchRegistration(consumer, registered)()
 	}
-	err := consumer.Run(ctx, func(ctx context.Context, d *client.Delivery) error {
+	err = consumer.Run(ctx, func(ctx context.Context, d *client.Delivery) error {
 		// The process cannot apply this limit itself, because a crash or a hang is a failure too.
 		if n, ok := s.Retries[d.Tag()]; ok {
 			d.LimitRetries(n)
@@ -215,10 +213,13 @@ func (r *runner) consume(ctx context.Context, s subscription, drain <-chan struc
 		return
 	}
 	// A process that is replaced while the broker is down cannot unregister. That must not end the other processes.
-	_, refused := errors.AsType[*client.StatusError](err)
+	e, refused := errors.AsType[*client.StatusError](err)
 	if (ctx.Err() != nil || isClosed(drain)) && r.stopping.Err() == nil && !refused {
 		r.Logger.Warn("cannot end the session of a process that is being replaced", "error", err)
 		return
+	}
+	if refused && errors.Is(err, client.ErrInvalid) && len(s.worker.Schedules) > 0 && protocol.Opcode(e.Op) != protocol.OpPop {
+		err = errors.New(err.Error()) // the ready line is wrong, and not the command line
 	}
 	r.fail(err)
 }

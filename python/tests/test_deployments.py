@@ -1,7 +1,6 @@
 """What the workers of tasks do to the filters, schedules and topics that they find."""
 
 import json
-import re
 import runpy
 import subprocess
 import sys
@@ -34,7 +33,7 @@ def test_a_worker_refuses_a_filter_that_omits_a_task(project, sender, capfd):
     assert sender.status(sent).state == "done"
 
 
-def test_a_schedule_follows_its_task_and_not_that_of_another_program(project, broker, tmp_path):
+def test_a_schedule_belongs_to_its_topic_and_its_task(project, broker, tmp_path, capfd):
     # Both programs get the task's function from the same file, as from a library.
     source = """
         from gettext import textdomain
@@ -48,7 +47,20 @@ def test_a_schedule_follows_its_task_and_not_that_of_another_program(project, br
     assert schedules(broker) == {"tasks.cleanup": ("a", True), "tasks.cleanup.b": ("b", False)}
     project.write(source.format("moved", None))
     project.drain()
-    assert schedules(broker) == {"tasks.cleanup": ("moved", True), "tasks.cleanup.b": ("b", False)}
+    assert schedules(broker).keys() == {"tasks.cleanup", "tasks.cleanup.b", "tasks.cleanup.moved"}
+    assert "leasemq schedule delete tasks.cleanup" in capfd.readouterr().err
+
+
+def test_a_deploy_and_its_rollback_change_the_rules_of_the_group(project, broker):
+    def deploy(rules):
+        project.write(f"app.configure_tasks({rules}); app.task(name='charge')(lambda: None)")
+        project.drain()
+        shown = json.loads(broker.run("group", "show", "tasks", "-o", "json"))["rules"]
+        return shown["max_rate"], shown["rate_per_ms"], shown["max_failures"]
+
+    assert deploy("max_rate='6/m'") == (6, 60_000, 25)
+    assert deploy("max_rate='100/s', max_failures=1") == (100, 1000, 1)
+    assert deploy("max_rate='6/m'") == (6, 60_000, 1)
 
 
 def test_two_programs_in_the_same_directory_keep_their_schedules(project, broker):
@@ -60,17 +72,6 @@ def test_two_programs_in_the_same_directory_keep_their_schedules(project, broker
         """)
         project.drain()
     assert schedules(broker) == {"tasks.cleanup": ("shop", False), "tasks.cleanup.blog": ("blog", False)}
-
-
-def test_a_worker_warns_if_its_task_has_two_schedules(project, broker, capfd):
-    project.write("app.task(name='cleanup', topic='own', cron='0 0 29 2 *')(lambda: None)")
-    broker.run("topic", "create", "own")
-    put = "--topic", "own", "--cron", "0 0 29 2 *", "--tag", "cleanup"
-    broker.run("schedule", "put", "cleanup", *put, "{}")  # as a worker of version 0.5 does
-    broker.run("schedule", "put", "cleanup.own", *put, "--property", "leasemq-program=x", "{}")
-    broker.run("schedule", "put", "by-operator", *put, "{}")
-    project.drain()
-    assert re.findall(r"schedule delete ([\w.-]+)", capfd.readouterr().err) == ["cleanup.own"]
 
 
 def test_a_schedule_that_the_worker_may_not_see_does_not_take_its_name(project, broker):
@@ -112,7 +113,7 @@ def test_a_worker_stores_the_unique_rule_of_each_task(project, broker, sender):
         app.task(name="charge")(lambda: None)
     """)
     project.drain()
-    assert stored() == {"mail": (None, "ended")}
+    assert stored()["mail"] == (None, "ended")  # the other rule is removed only after a session timeout
     assert [sender.send("tasks", {}, tag=tag, unique_key=tag).duplicate for tag in ("mail", "charge")] == [False, True]
 
 

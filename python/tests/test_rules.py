@@ -60,14 +60,15 @@ def test_the_durations_are_those_of_the_binary(broker):
     }
 
 
-def test_an_existing_group_gets_a_stricter_rule_once_and_none_that_ends_jobs(project, broker):
+def test_an_existing_group_gets_the_stated_rules_until_an_operator_sets_them(project, broker):
     project.write('app.handler("t", group="g")(print)')
     project.drain()
     project.write('app.handler("t", group="g", ordered=True, max_rate="30/m", max_failures=1, max_total="1m")(print)')
     project.drain()
-    broker.run("group", "create", "h", "--profile", "jobs", "--ordered", "--max-rate", "30/m")
+    flags = "--profile jobs --ordered --max-rate 30/m --max-failures 1 --max-total 1m"
+    broker.run("group", "create", "h", *flags.split())
     assert project.rules("g") == project.rules("h")
-    assert "--ordered --max-rate 30 --rate-per 1m (stated by a worker)" in broker.run("actions")
+    assert "--ordered --max-rate 30 --rate-per 1m (declared by workers)" in broker.run("actions")
 
     broker.run("group", "update", "g", "--ordered=false")
     project.drain()
@@ -82,6 +83,7 @@ def test_a_new_group_has_room_for_the_timeout_of_a_task(project, broker):
 
 
 def test_a_schedule_ends_when_its_task_no_longer_has_it(project, broker):
+    broker.run("group", "create", "tasks", "--session-timeout", "2s")
     project.write('app.task(name="cleanup", every="1h")(lambda: None)')
     project.drain()
     assert "cleanup" in broker.run("schedule", "list")

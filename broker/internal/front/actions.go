@@ -128,7 +128,7 @@ func describeAction(x *actionlog.Entry, code protocol.Opcode, asked any) {
 			x.Topic = r.Name
 		}
 	case *schedules.Put:
-		x.Topic, x.Details = r.Topic, scheduleOptions(r.Schedule)
+		x.Topic, x.Details = r.Topic, r.Name+" "+r.Flags()
 	case *protocol.ChangeScheduleRequest:
 		x.Action, x.Details = "schedule "+r.Change.String(), r.Name
 	case *protocol.PutUserRequest:
@@ -157,6 +157,15 @@ func describeAction(x *actionlog.Entry, code protocol.Opcode, asked any) {
 			return
 		}
 		x.Details = r.Rules.Flags()
+	case *protocol.PutRulesRequest:
+		_, rules, _ := r.Rules()
+		if r.Create {
+			x.Action, x.Group, x.Details = "group create", r.Name, rules.Flags()
+		} else {
+			describeAction(x, protocol.OpUpdateGroup, &protocol.GroupRequest{Name: r.Name, Rules: rules})
+		}
+	case *protocol.HandBackRequest:
+		describeHandBack(x, r)
 	case *protocol.SetKeyLimitRequest:
 		x.Group, x.Names, x.Details = r.Group, r.Key, keyOptions(r)
 	case *protocol.ChangeLeaseRequest:
@@ -216,19 +225,23 @@ func describeAction(x *actionlog.Entry, code protocol.Opcode, asked any) {
 	}
 }
 
-// scheduleOptions formats a schedule as arguments of "leasemq schedule put", without its message.
-func scheduleOptions(r *protocol.Schedule) string {
-	text := r.Name + " --every " + protocol.TextOfMs(r.EveryMs)
-	if r.Cron != "" {
-		text = fmt.Sprintf("%s --cron %q", r.Name, r.Cron)
+func describeHandBack(x *actionlog.Entry, r *protocol.HandBackRequest) {
+	switch r.Subject {
+	case protocol.SubjectRules:
+		var flags []string
+		for i := range protocol.Rules {
+			if rule := &protocol.Rules[i]; r.Rules.Has(rule.Number) && rule.Flag != "" {
+				flags = append(flags, rule.Flag)
+			}
+		}
+		x.Group, x.Details = r.Group, "--hand-back "+strings.Join(flags, ",")
+	case protocol.SubjectFilter:
+		x.Action, x.Group, x.Topic, x.Details = "group filter", r.Group, r.Topic, "--hand-back"
+	case protocol.SubjectUniqueRule:
+		x.Action, x.Topic, x.Details = "topic unique", r.Topic, fmt.Sprintf("%q: --hand-back", r.Name)
+	case protocol.SubjectSchedule:
+		x.Action, x.Details = "schedule put", r.Name+" --hand-back"
 	}
-	if r.Zone != "" {
-		text += " --zone " + r.Zone
-	}
-	if r.SkipIfOpen {
-		text += " --skip-if-open"
-	}
-	return text
 }
 
 // keyOptions formats the limits of a key as command-line flags.

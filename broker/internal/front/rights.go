@@ -177,6 +177,23 @@ func rights() map[protocol.Opcode]func(*leader.Request) request.Right {
 		// The handler also checks the right to manage the group, if it changes a rule.
 		protocol.OpStateRules: named(consume, group, func(r *protocol.GroupRequest) string { return r.Name }),
 
+		protocol.OpPutRules:    named(manage, group, func(r *protocol.PutRulesRequest) string { return r.Name }),
+		protocol.OpShowSources: named(look, group, func(r *protocol.NameRequest) string { return r.Name }),
+		// The handler checks the rights to manage the group and the topic, without which a declaration changes nothing.
+		protocol.OpDeclare: func(o *leader.Request) request.Right {
+			return request.Right{Action: consume, Of: group, Name: o.DeclaredGroup()}
+		},
+		protocol.OpHandBack: func(o *leader.Request) request.Right {
+			switch r := o.Args.(*protocol.HandBackRequest); r.Subject {
+			case protocol.SubjectSchedule:
+				return request.Right{} // the handler checks the schedule's topic
+			case protocol.SubjectUniqueRule:
+				return request.Right{Action: manage, Of: topic, Name: r.Topic}
+			default:
+				return request.Right{Action: manage, Of: group, Name: r.Group}
+			}
+		},
+
 		protocol.OpPutUniqueRules:  named(manage, topic, func(r *protocol.PutUniqueRulesRequest) string { return r.Topic }),
 		protocol.OpListUniqueRules: named(look, topic, func(r *protocol.NameRequest) string { return r.Name }),
 

@@ -104,6 +104,9 @@ func (sb *subscriptions) bindGroup(b *binding, filter, starts []uint64) (protoco
 		if !slices.Equal(sb.State.Leases.Filter(sub.Slot), filter) {
 			return nil, sb.filterConflict(sub.Slot)
 		}
+		if len(filter) > 0 {
+			sb.TryWrite(node.NewState(node.SmallRecordBytes), func(*journal.Tx) { sb.claimFilter(b.group, b.topic) })
+		}
 		return &protocol.SubscribeAnswer{}, nil
 	}
 	err = sb.bind(b.group, topicSlot, filter, sb.fitStarts(starts, topicSlot))
@@ -125,7 +128,11 @@ func (sb *subscriptions) recheckBinding(b *binding) (topicSlot uint32, err error
 // bind creates a subscription for a worker, which has no log space reserved.
 func (sb *subscriptions) bind(group, topicSlot uint32, filter, starts []uint64) error {
 	var err error
-	_, refusal := sb.Tx.Write(bindNeed, func(*journal.Tx) { _, err = sb.subscribe(group, topicSlot, filter, starts) })
+	_, refusal := sb.Tx.Write(bindNeed, func(*journal.Tx) {
+		if _, err = sb.subscribe(group, topicSlot, filter, starts); err == nil && len(filter) > 0 {
+			sb.claimFilter(group, sb.State.Topics.At(topicSlot).ID)
+		}
+	})
 	sb.serveWaitingPops()
 	return cmp.Or(refusal, err)
 }

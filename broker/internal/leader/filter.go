@@ -11,9 +11,10 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// The tag filter belongs to the subscription, and only SET_FILTER changes it. If pops could, old and new workers would
-// switch it back and forth during a deployment, and each switch would skip messages permanently. A pop that asks for
-// more tags than the filter allows gets the matching messages, and its consumer is notified once.
+// The tag filter belongs to the subscription. Workers add the tags that they declare, and only SET_FILTER removes one.
+// Otherwise old and new workers would switch the filter back and forth during a deployment, and each switch would skip
+// messages permanently. A pop that asks for more tags than the filter allows gets the matching messages, and its consumer is
+// notified once. A pop may ask for fewer only if its session postpones the jobs with other tags.
 
 var errOtherFilter = request.Refusal(protocol.FilterConflict, 0,
 	"the group reads the topic with another tag filter; leasemq group filter changes it")
@@ -31,6 +32,10 @@ func filterHashes(tags []string) []uint64 {
 func (sb *subscriptions) fitsFilter(sessSlot uint32, sub *lease.Sub, asked []uint64) bool {
 	have := sb.State.Leases.Filter(sub.Slot)
 	if slices.Equal(have, asked) {
+		return true
+	}
+	if !slices.ContainsFunc(asked, func(tag uint64) bool { return !slices.Contains(have, tag) }) && len(asked) > 0 &&
+		sb.declarations.postponesOtherTags(sb.sessions.bySlot[sessSlot].id) {
 		return true
 	}
 	if len(have) == 0 || sb.IsUnsubscribed(sub.Slot) ||
@@ -72,13 +77,23 @@ func (sb *subscriptions) setFilter(o *request.Request, r *protocol.SetFilterRequ
 	}
 	o.Reply(&a)
 	switch {
-	case r.DryRun, !a.Changed:
+	case r.DryRun:
+		return
+	case !a.Changed:
+		if sb.Tx.Admit(node.NewState(node.SmallRecordBytes)) == nil { // a full disk must not make a repeated request fail
+			sb.claimFilter(sub.Group, sub.Topic)
+		}
 		return
 	case o.Refused(sb.Tx.Admit(journal.Need{
 		Bytes: node.SmallRecordBytes, Disk: diskClassOf(filter), What: "a filter",
 	})):
 		return
 	}
+	sb.claimFilter(sub.Group, sub.Topic)
+	sb.replaceFilter(&sub, filter)
+}
+
+func (sb *subscriptions) replaceFilter(sub *lease.Sub, filter []uint64) {
 	// The clients pop again, which checks their tags against the new filter.
 	waited := sb.pops.withdraw(withoutRepetitions(sb.waiting.OfSubscription(sub.Slot)))
 	sb.Tx.Append(&codec.Filter{Sub: sub.ID, Filter: filter})

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/leasemq/leasemq/broker/internal/declared"
 	"github.com/leasemq/leasemq/broker/internal/leader/priority"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
@@ -16,9 +17,10 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// createGroup appends and applies the record of a new group.
-func (ad *admin) createGroup(name string, rules protocol.GroupRules) error {
-	named := rules.Names()
+// createGroup appends and applies the records of a new group. The rules in named are the operator's, and the others in set stay
+// until a worker states another value. All remaining rules are left to workers and their profiles.
+func (ad *admin) createGroup(name string, rules protocol.GroupRules, named, set protocol.RuleSet) error {
+	inForce := rules.Names()
 	rules = rules.WithDefaults()
 	if err := cmp.Or(protocol.CheckName("group", name), ad.checkRules(rules), rules.CheckPeriods()); err != nil {
 		return err
@@ -36,7 +38,13 @@ func (ad *admin) createGroup(name string, rules protocol.GroupRules) error {
 	if err := ad.resolveStart(&rules, rules.From); err != nil {
 		return err
 	}
-	ad.writeRules(codec.OpCreate, ad.State.Sessions.NextGroupID(), name, protocol.GroupRules{}, rules, named)
+	id := ad.State.Sessions.NextGroupID()
+	ad.writeRules(codec.OpCreate, id, name, protocol.GroupRules{}, rules, inForce)
+	sources := declared.NewGroup(ad.rulesOf(id).Rules)
+	sources.Name(named, set)
+	if rec := ad.sourcesRecord(id, &sources); rec != nil {
+		ad.Tx.Append(rec)
+	}
 	return nil
 }
 
@@ -71,12 +79,27 @@ func (ad *admin) writeRules(op codec.Op, id uint32, name string, old, rules prot
 	ad.warnOfFewHeartbeats(name, old, rules)
 }
 
+// handleCreateGroup serves CREATE_GROUP. Workers of version 0.11 send it too, so its rules are not the operator's.
 func (ad *admin) handleCreateGroup(o *request.Request, r *protocol.GroupRequest) {
+	ad.createUnlessTaken(o, r, 0)
+}
+
+func (ad *admin) createUnlessTaken(o *request.Request, r *protocol.GroupRequest, named protocol.RuleSet) {
 	if _, taken := ad.State.Sessions.GroupNamed(r.Name); taken {
 		o.Refuse(protocol.GroupExists, 0, "the group exists")
 		return
 	}
-	o.Refused(ad.createGroup(r.Name, r.Rules))
+	o.Refused(ad.createGroup(r.Name, r.Rules, named, r.Rules.Names()))
+}
+
+// putRules serves PUT_RULES.
+func (ad *admin) putRules(o *request.Request, r *protocol.PutRulesRequest) {
+	named, all, _ := r.Rules() // Validate has checked them
+	if r.Create {
+		ad.createUnlessTaken(o, &protocol.GroupRequest{Name: r.Name, Rules: all}, named.Names())
+	} else {
+		ad.changeRules(o, &protocol.GroupRequest{Name: r.Name, Rules: all}, named.Names())
+	}
 }
 
 // readUpdateGroup does not validate the rules, because the request contains only the rules that change.
@@ -86,6 +109,11 @@ func readUpdateGroup(o *request.Request, b []byte) error {
 }
 
 func (ad *admin) updateGroup(o *request.Request, r *protocol.GroupRequest) {
+	ad.changeRules(o, r, r.Rules.Names())
+}
+
+// changeRules applies an operator's update, of which the rules in named become the operator's.
+func (ad *admin) changeRules(o *request.Request, r *protocol.GroupRequest, named protocol.RuleSet) {
 	g, ok := ad.Group(o, r.Name)
 	if !ok {
 		return
@@ -106,7 +134,19 @@ func (ad *admin) updateGroup(o *request.Request, r *protocol.GroupRequest) {
 	if o.Refused(ad.resolveStart(&rules, r.Rules.From)) {
 		return
 	}
-	ad.writeRules(codec.OpUpdate, g.ID, r.Name, old, rules, g.Rules.InForce|r.Rules.Names())
+	ad.replaceRules(&g, rules, r.Rules.Names())
+	sources := ad.rulesOf(g.ID)
+	sources.Name(named, r.Rules.Names())
+	if rec := ad.sourcesRecord(g.ID, &sources); rec != nil {
+		ad.Tx.Append(rec)
+	}
+	ad.declarations.decideRules(o, g.ID)
+}
+
+// replaceRules gives a group valid rules, of which those in set have been set explicitly.
+func (ad *admin) replaceRules(g *heartbeat.Group, rules protocol.GroupRules, set protocol.RuleSet) {
+	old := g.Rules.GroupRules
+	ad.writeRules(codec.OpUpdate, g.ID, ad.State.Sessions.GroupName(g.ID), old, rules, g.Rules.InForce|set)
 	ad.stalls.rulesChanged(g.ID, &old, &rules)
 	for _, slot := range ad.State.Leases.SubsOfGroup(g.ID) { // a cap may have been raised
 		ad.subs.markAllActive(slot)
@@ -144,6 +184,7 @@ func (ad *admin) deleteGroup(o *request.Request, r *protocol.NameRequest) {
 	ad.keys.ForgetGroup(g.ID)
 	delete(ad.Measures.Groups, g.ID)
 	ad.Tasks.Forget(g.ID, 0)
+	ad.declarations.groupDeleted(g.ID)
 	ad.subs.groupDeleted(g.ID, subs)
 }
 

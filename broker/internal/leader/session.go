@@ -96,7 +96,7 @@ func (ss *sessions) register(o *Request) {
 		o.Refused(o.NotCreated(protocol.NamesOfGroups, r.Group))
 		return
 	case !ok:
-		if o.Refused(ss.admin.createGroup(r.Group, rulesAtFirstUse(r))) {
+		if o.Refused(ss.admin.createGroup(r.Group, rulesAtFirstUse(r), 0, 0)) {
 			return
 		}
 		g, _ = ss.State.Sessions.GroupNamed(r.Group)
@@ -303,6 +303,7 @@ func (ss *sessions) endSession(id uint64, cause codec.EndCause) {
 	}
 	ss.stalls.sessionEnded(&s)
 	ss.Tasks.SessionEnded(id, nowMs)
+	ss.declarations.sessionEnded(&s, nowMs)
 	ss.bySlot[s.Slot].id, ss.bySlot[s.Slot].toldOn = 0, nil
 	ss.front.SessionEnded(id, endReason(cause))
 }

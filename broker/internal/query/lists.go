@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/leasemq/leasemq/broker/internal/declared"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/state/assign"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -107,6 +109,15 @@ func (qs *Queries) showRules(o *request.Request, r *protocol.NameRequest) {
 	rules.Fair = rules.Fair && o.Features&protocol.FeatureFair != 0
 	a := protocol.GroupRequest{Name: r.Name, Rules: rules.Known(o.Version, protocol.FeatureRuleList)}
 	o.Reply(&a)
+}
+
+func (qs *Queries) showSources(o *request.Request, r *protocol.NameRequest) {
+	if qs.Journal.Format() < codec.SourcesFormat {
+		o.Refuse(protocol.Unsupported, 0, "the cluster records the sources of rules once all of its nodes are upgraded")
+	} else if g, ok := qs.Group(o, r.Name); ok {
+		rules := declared.Load(g.Rules.GroupRules, g.Rules.InForce, qs.State.Sources.OfRules(g.ID))
+		o.Reply(&protocol.ShowSourcesAnswer{Rules: rules.Sources()})
+	}
 }
 
 // These limits keep an answer to SHOW_GROUP within one frame. The answer counts the rows that it omits.

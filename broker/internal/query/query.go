@@ -94,6 +94,7 @@ func (qs *Queries) Handlers() map[protocol.Opcode]request.Handler {
 		protocol.OpShowTimeline:    alone(request.Handle(qs.showTimeline)),
 		protocol.OpListTasks:       alone(request.Handle(qs.listTasks)),
 		protocol.OpShowKeyQueues:   request.Handle(qs.showKeyQueues),
+		protocol.OpShowSources:     request.Handle(qs.showSources),
 		protocol.OpShowRules:       request.Handle(qs.showRules),
 		protocol.OpShowRights:      request.HandleEmpty(qs.showRights),
 		protocol.OpShowShards:      request.HandleEmpty(qs.showShards),

@@ -4,7 +4,6 @@ import (
 	"crypto/sha256"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/protocol"
@@ -30,7 +29,6 @@ type listKey struct {
 type list struct {
 	key       listKey
 	partial   bool
-	program   string
 	rows      []*row
 	scheduled []bool // for each row
 	sessions  map[uint64]struct{}
@@ -75,7 +73,7 @@ func (t *Table) newList(key listKey, r *protocol.DeclareTasksRequest, nowMs int6
 	if t.declared+added > MaxDeclared { // tasks that workers can run matter more than those of old deployments
 		t.removeRows(func(of Key, x *row) bool { return x.declared && x.workers == 0 && (of != key.Key || !pending[x.hash]) })
 	}
-	l := &list{key: key, partial: r.Partial, program: r.Program, sessions: map[uint64]struct{}{}}
+	l := &list{key: key, partial: r.Partial, sessions: map[uint64]struct{}{}}
 	for _, x := range r.Tasks {
 		hash := codec.TagHash(x.Tag)
 		if !pending[hash] {
@@ -150,28 +148,6 @@ func (t *Table) IsScheduled(key Key, hash uint64) bool {
 	defer t.mu.Unlock()
 	r := t.subs[key].find(hash)
 	return r != nil && r.scheduled > 0
-}
-
-// ProgramHas reports whether a live session of a program has declared a task. A program has a word for each of its
-// identities, and one equal word is enough.
-func (t *Table) ProgramHas(key Key, hash uint64, program string) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	r := t.subs[key].find(hash)
-	if r == nil || r.workers == 0 {
-		return false
-	}
-	for _, l := range t.lists {
-		if l.key.Key == key && shareAWord(l.program, program) && slices.Contains(l.rows, r) {
-			return true
-		}
-	}
-	return false
-}
-
-func shareAWord(a, b string) bool {
-	words := strings.Fields(a)
-	return slices.ContainsFunc(strings.Fields(b), func(word string) bool { return slices.Contains(words, word) })
 }
 
 // Workers returns the live sessions that have declared a task, in no particular order.

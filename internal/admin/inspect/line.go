@@ -453,6 +453,17 @@ func (d *describer) others(l *Line, rec codec.StateRecord) {
 		l.Group = d.names.group(r.Group)
 		d.touched.groups = append(d.touched.groups, r.Group)
 		fmt.Fprintf(&t, "key %q: %s at once, %s", r.Key, keyLimitText(r.Running), protocol.TextOfRate(r.PerSecond, r.PeriodMs))
+	case *codec.Sources:
+		l.Group = d.names.group(r.Group)
+		d.touched.groups = append(d.touched.groups, r.Group)
+		switch {
+		case r.Topic == 0:
+			fmt.Fprintf(&t, "%d facts about the sources of the rules", len(r.Entries))
+		case len(r.Entries) > 0:
+			fmt.Fprintf(&t, "an operator has set the filter on topic %d", r.Topic)
+		default:
+			fmt.Fprintf(&t, "workers may add tags to the filter on topic %d", r.Topic)
+		}
 	case *codec.KeyLimit:
 		l.Group = d.names.group(r.Group)
 		d.touched.groups = append(d.touched.groups, r.Group)

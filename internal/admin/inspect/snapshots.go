@@ -37,6 +37,7 @@ func newRows() map[codec.RowKind]row {
 		codec.RowSchedule:        new(codec.ScheduleRow),
 		codec.RowUsers:           new(codec.UsersRow),
 		codec.RowUser:            new(codec.User),
+		codec.RowSources:         new(codec.Sources),
 		codec.RowStatedRules:     new(codec.StatedRules),
 		codec.RowSessionOwner:    new(codec.SessionOwner),
 		codec.RowCopy:            new(codec.CopyRow),

@@ -12,6 +12,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/config/configfile"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -19,8 +20,8 @@ import (
 // The broker keeps only hashes of tags.
 type FindTags func(ctx context.Context, group, topic string) (tags []string, unknown int, err error)
 
-// Export returns a manifest of everything that the user may see, sorted by name. It spells out every setting, including
-// defaults, so that applying it reverts any later change. The warnings say what is missing from it; they are also
+// Export returns a manifest of everything that the user may see, sorted by name. It omits the rules of groups that
+// come from defaults or from workers, because applying it would take them from the workers. The warnings say what is missing from it; they are also
 // comments in the text.
 func Export(ctx context.Context, b Broker, findTags FindTags) (text []byte, warnings []string, err error) {
 	e := exporter{Broker: b, findTags: findTags}
@@ -89,13 +90,17 @@ func (e *exporter) writeGroups(ctx context.Context) error {
 	e.line(0, "groups:")
 	for _, g := range groups {
 		rules, topics, err := e.readGroup(ctx, g.Name)
+		var sources plumbing.Sources
+		if err == nil {
+			sources, err = e.readSources(ctx, g.Name)
+		}
 		if errors.Is(err, client.ErrGroupNotFound) {
 			continue // deleted since it was listed
 		} else if err != nil {
 			return err
 		}
 		e.line(1, "%s:", quote(g.Name))
-		e.fields(2, groupFields(rules))
+		e.writeRules(rules, sources)
 		if rules.PauseMs != 0 {
 			e.warn(2, "the pause of group %s is left out", g.Name)
 		}
@@ -112,6 +117,43 @@ func (e *exporter) writeGroups(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// writeRules writes the rules of a group that an operator has set. A stored value may be one of those too, so it is written
+// unless a default or a profile explains it.
+func (e *exporter) writeRules(rules protocol.GroupRules, sources plumbing.Sources) {
+	profile := storedProfile(rules, sources)
+	implied := rulesOfNewGroup(protocol.GroupRules{})
+	if profile != nil {
+		e.line(2, "profile: %s", profile.Name)
+		implied = rulesOfNewGroup(profile.Rules)
+	}
+	fields := groupFields(rules)
+	for i, x := range groupRules() {
+		switch source := sources[x.Number]; {
+		case source == protocol.SourceOperator, source == protocol.SourceStored && x.Get(&rules) != x.Get(&implied):
+			e.fields(2, fields[i:i+1])
+		case source == protocol.SourceWorkers:
+			e.line(2, "# %s: %s (declared by workers)", fields[i].key, fields[i].text)
+		}
+	}
+}
+
+// storedProfile returns the profile that explains the most stored values, or nil if none explains several.
+func storedProfile(rules protocol.GroupRules, sources plumbing.Sources) (best *protocol.Profile) {
+	most, defaults := 2, rulesOfNewGroup(protocol.GroupRules{})
+	for i := range protocol.Profiles {
+		explained, implied := 0, rulesOfNewGroup(protocol.Profiles[i].Rules)
+		for _, x := range groupRules() {
+			if v := x.Get(&rules); sources[x.Number] == protocol.SourceStored && v == x.Get(&implied) && v != x.Get(&defaults) {
+				explained++
+			}
+		}
+		if explained > most {
+			best, most = &protocol.Profiles[i], explained
+		}
+	}
+	return best
 }
 
 func (e *exporter) warnOfKeyLimits(ctx context.Context, group string) error {

@@ -46,6 +46,7 @@ type topic struct {
 type group struct {
 	entry
 	rules    protocol.GroupRules // as in an update: a zero field is not mentioned
+	named    protocol.GroupRules // rules without the values of the profile
 	bindings []binding
 }
 

@@ -215,10 +215,11 @@ func (p *parser) readGroup(n node) group {
 			p.add(n.Line, "group %s: the period of %s is invalid: %s", g.name, x.Flag, reason(err))
 		}
 	}
-	for _, preset := range []*protocol.Profile{heartbeats, profile} {
-		if preset != nil {
-			g.rules = preset.Complete(g.rules)
-		}
+	if heartbeats != nil {
+		g.rules = heartbeats.Complete(g.rules)
+	}
+	if g.named = g.rules; profile != nil {
+		g.rules = profile.Complete(g.rules)
 	}
 	return g
 }

@@ -254,29 +254,49 @@ func (p *planner) planGroup(ctx context.Context, g group) error {
 	c := Change{Action: update, Kind: "group", Name: g.name}
 	have, bound, err := p.broker.readGroup(ctx, g.name)
 	var want protocol.GroupRules
+	var sources plumbing.Sources
+	if err == nil {
+		sources, err = p.broker.readSources(ctx, g.name)
+	}
 	switch {
 	case errors.Is(err, client.ErrGroupNotFound):
 		c.Action, have, want = create, rulesOfNewGroup(protocol.GroupRules{}), rulesOfNewGroup(g.rules)
-		c.run = func(ctx context.Context) error { return plumbing.CreateGroup(ctx, p.client, g.name, g.rules) }
+		c.run = func(ctx context.Context) error {
+			return plumbing.PutRules(ctx, p.client, true, g.name, g.named, g.rules)
+		}
 	case err != nil:
 		return err
 	default:
 		if g.rules.From == protocol.FromLatest && have.From != 0 {
-			g.rules.From = 0 // "latest" became a time when it was first applied
+			g.rules.From, g.named.From = 0, 0 // "latest" became a time when it was first applied
+		}
+		for _, x := range groupRules() {
+			if sources[x.Number] == protocol.SourceWorkers && x.Get(&g.named) == 0 {
+				x.Set(&g.rules, 0) // a profile does not replace a stated value
+			}
 		}
 		want = g.rules.Merge(have)
 		if have.MaxRate == 0 && want.MaxRate != 0 && g.rules.RatePerMs == 0 && want.RatePerMs != 1000 {
 			p.warn("the rate of group %s counts per %s, because the group keeps its rate-per", g.name,
 				protocol.TextOfMs(uint64(want.RatePerMs)))
 		}
-		c.run = func(ctx context.Context) error { return plumbing.UpdateGroup(ctx, p.client, g.name, g.rules) }
+		c.run = func(ctx context.Context) error {
+			return plumbing.PutRules(ctx, p.client, false, g.name, g.named, g.rules)
+		}
 	}
 	if err := want.Validate(); err != nil {
 		p.add(g.line, "group %s: %s", g.name, reason(err))
 	} else if err := want.CheckPeriods(); err != nil && (have.CheckPeriods() == nil || g.rules.RatePerMs != 0) {
 		p.add(g.line, "group %s: %s", g.name, reason(err))
 	}
-	p.addChange(c, groupFields(have), groupFields(want))
+	before, after := groupFields(have), groupFields(want)
+	for i, x := range groupRules() { // a rule that keeps its value may still become the operator's
+		isNamed := x.Get(&g.named) != 0 || opposite(x) != nil && opposite(x).Get(&g.named) != 0
+		if source, ok := sources[x.Number]; ok && isNamed && source != protocol.SourceOperator && before[i] == after[i] {
+			before[i].text += " (" + source.String() + ")"
+		}
+	}
+	p.addChange(c, before, after)
 	topics := slices.Clone(bound)
 	for _, b := range g.bindings {
 		topics = append(topics, b.name)

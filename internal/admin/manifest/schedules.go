@@ -13,7 +13,9 @@ import (
 	"unicode/utf8"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/config/configfile"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/text/plaintext"
 	"github.com/leasemq/leasemq/internal/text/timetable"
 	"github.com/leasemq/leasemq/protocol"
@@ -112,7 +114,9 @@ func scheduleFields(s client.Schedule) []field {
 	}
 	var pairs []string
 	for _, p := range m.Properties {
-		pairs = append(pairs, quote(p.Name)+": "+quote(p.Value))
+		if p.Name != codec.PropertyProgram { // it only says that workers declare the schedule
+			pairs = append(pairs, quote(p.Name)+": "+quote(p.Value))
+		}
 	}
 	if slices.Sort(pairs); len(pairs) > 0 {
 		properties = "{" + strings.Join(pairs, ", ") + "}"
@@ -170,8 +174,10 @@ func (p *planner) planSchedules(ctx context.Context, wanted []schedule, prune bo
 			_, err := p.client.PutSchedule(ctx, s.Schedule, client.PutScheduleOptions{})
 			return err
 		}
-		p.addChange(c, scheduleFields(have.Schedule), scheduleFields(s.Schedule))
+		source := func(declared bool) field { return field{"source", plumbing.SourceOf(declared)} }
+		p.addChange(c, append(scheduleFields(have.Schedule), source(have.Declared)), append(scheduleFields(s.Schedule), source(false)))
 	}
+	maps.DeleteFunc(existing, func(_ string, s client.ScheduleInfo) bool { return s.Declared && !s.Undeclared }) // the workers' own
 	p.planOtherSchedules(slices.Sorted(maps.Keys(existing)), prune)
 	return nil
 }
@@ -209,6 +215,9 @@ func (e *exporter) writeSchedules(ctx context.Context) error {
 		}
 		if e.line(1, "%s:", quote(s.Name)); s.Paused {
 			e.warn(2, "the pause of schedule %s is left out", s.Name)
+		}
+		if s.Declared {
+			e.line(2, "# Workers declare this schedule. Remove it from the file, unless it is to override their code.")
 		}
 		e.fields(2, slices.DeleteFunc(scheduleFields(s.Schedule), func(f field) bool { return f.text == unset }))
 	}

@@ -57,6 +57,17 @@ func (b Broker) readGroup(ctx context.Context, name string) (rules protocol.Grou
 	return rules, topics, err
 }
 
+func (b Broker) readSources(ctx context.Context, group string) (sources plumbing.Sources, err error) {
+	err = b.within(ctx, func(ctx context.Context) (err error) {
+		sources, err = plumbing.GroupSources(ctx, b.Client, group)
+		return err
+	})
+	if err != nil {
+		err = fmt.Errorf("reading group %s: %w", group, err)
+	}
+	return sources, err
+}
+
 func (b Broker) readUsers(ctx context.Context) (users []admin.User, err error) {
 	err = b.within(ctx, func(ctx context.Context) (err error) {
 		users, err = admin.Users(ctx, b.Client)

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"context"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/admin"
+	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
@@ -199,6 +201,44 @@ func TestJobsWithoutAGroupAreKeptDuringAnUpgrade(t *testing.T) {
 		}
 		s.eventually("the format rises", time.Minute, func() bool { return s.nodes[1].format() == codec.NewestFormat })
 		s.wantFormat(codec.NewestFormat)
+	})
+}
+
+func TestAWorkersDeclarationsApplyDuringAndAfterAnUpgrade(t *testing.T) {
+	t.Parallel()
+	tell(t, inUpgrade, func(t *testing.T, s *story) {
+		s.leadWith(s.nodes[0])
+		deploy := func(options ...task.Option) (stop func()) {
+			var mux task.Mux
+			task.Handle(&mux, task.New[task.None]("report", options...), func(context.Context, task.None) error { return nil })
+			ctx, cancel := context.WithCancel(s.ctx)
+			ended := make(chan error)
+			go func() { ended <- mux.Work(ctx, s.Client, func(o *client.ConsumerOptions) { o.Fair = true }) }()
+			return func() {
+				cancel()
+				must(t, <-ended)
+			}
+		}
+		has := func(n int) bool {
+			schedules, err1 := s.Schedules(s.ctx, "tasks")
+			unique, err2 := plumbing.UniqueRules(s.ctx, s.Client, "tasks")
+			g, err3 := s.ShowGroup(s.ctx, "tasks")
+			return errors.Join(err1, err2, err3) == nil && len(schedules) == n && len(unique.Rules) == n && g.Rules.Fair && g.Rules.MaxFailures == 31
+		}
+		stopOld := deploy(task.Every(time.Hour), task.UniqueFor(time.Hour), task.Retries(30))
+		s.eventually("the declarations are stored", 10*time.Second, func() bool { return has(1) })
+		defer deploy()()
+		s.wantFormat(previousFormat)
+
+		s.net.pretendOld()
+		s.leadWith(s.nodes[1])
+		s.eventually("the format rises", time.Minute, func() bool { return s.nodes[1].format() == codec.NewestFormat })
+		time.Sleep(time.Minute)
+		if !has(1) {
+			t.Error("a running worker has lost what it declares")
+		}
+		stopOld()
+		s.eventually("the schedule and the unique rule are removed", time.Minute, func() bool { return has(0) })
 	})
 }
 

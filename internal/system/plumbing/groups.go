@@ -13,15 +13,13 @@ import (
 // CreateGroup creates a group. Zero fields of rules get their defaults. Client.CreateGroupWith does the same with durations
 // instead of milliseconds.
 func CreateGroup(ctx context.Context, c *client.Client, name string, rules protocol.GroupRules) error {
-	request := protocol.GroupRequest{Name: name, Rules: rules}
-	return clienthook.Of(c).Call(ctx, protocol.OpCreateGroup, request.Validate(), &request, nil)
+	return PutRules(ctx, c, true, name, rules, rules)
 }
 
 // UpdateGroup changes the rules of a group. Zero fields of rules are left unchanged. Client.UpdateGroupWith does the same with
 // durations instead of milliseconds.
 func UpdateGroup(ctx context.Context, c *client.Client, name string, rules protocol.GroupRules) error {
-	request := protocol.GroupRequest{Name: name, Rules: rules}
-	return clienthook.Of(c).Call(ctx, protocol.OpUpdateGroup, request.Validate(), &request, nil)
+	return PutRules(ctx, c, false, name, rules, rules)
 }
 
 // ShowGroup is like Client.ShowGroup, for programs that treat all rules alike by the table protocol.Rules.

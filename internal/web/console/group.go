@@ -35,6 +35,7 @@ type settingRow struct {
 	Meaning string `json:"meaning"`
 	Flag    string `json:"flag"`
 	Default bool   `json:"default"`
+	Source  string `json:"source"` // empty for a rule that workers never change
 }
 
 // group returns the page of one group: its backlog per topic, consumers, settings, charts and recent actions.
@@ -80,12 +81,16 @@ func group(ctx context.Context, broker *client.Client, q url.Values) (any, error
 	if err != nil {
 		return nil, err
 	}
+	sources, err := plumbing.GroupSources(ctx, broker, name)
+	if err != nil {
+		return nil, err
+	}
 	settings := []settingRow{}
 	for i := range protocol.Rules {
 		x := &protocol.Rules[i]
 		if value := x.Get(&rules); x.Flag != "" && x.Flag != "pause" {
 			isDefault := x.Named && value == x.Unlimited || !x.Named && value == x.Default
-			settings = append(settings, settingRow{x.Name, x.Text(value), x.Meaning, x.Flag, isDefault})
+			settings = append(settings, settingRow{x.Name, x.Text(value), x.Meaning, x.Flag, isDefault, sources.Text(x)})
 		}
 	}
 	row, err := rowOfGroup(ctx, broker, name, backlog, members)

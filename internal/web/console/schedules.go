@@ -12,6 +12,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/summary"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/text/timetable"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -34,6 +35,7 @@ type scheduleRow struct {
 	Run        string    `json:"run"` // the state of the newest job
 	RunLevel   string    `json:"run_level" filter:"no"`
 	Undeclared bool      `json:"undeclared"`
+	Source     string    `json:"source"`
 }
 
 // scheduleBodyBytes is how much of a schedule's body the list shows.
@@ -58,7 +60,7 @@ func schedules(ctx context.Context, broker *client.Client, q url.Values) (any, e
 		rows[i] = scheduleRow{
 			s.Name, s.Message.Topic, when, zone, s.SkipIfOpen, body, s.Next, s.Last,
 			count(s.Sent), count(s.Skipped), count(s.Missed), s.Problem, s.Paused,
-			s.Message.Tag, s.LastRun, summary.LevelOfRun(s.LastRun), s.Undeclared,
+			s.Message.Tag, s.LastRun, summary.LevelOfRun(s.LastRun), s.Undeclared, plumbing.SourceOf(s.Declared),
 		}
 	}
 	chosen, err := choose(rows, q)

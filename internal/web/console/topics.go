@@ -145,11 +145,31 @@ func stored(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 	if err != nil {
 		return nil, err
 	}
+	unique, err := uniqueRulesOf(ctx, broker, topics[i].Name)
+	if err != nil {
+		return nil, err
+	}
 	chosen, err := chooseJobs(ctx, broker, rows, q)
 	return map[string]any{
 		"list": chosen, "queues": queues, "looked": min(queues, maxLookedQueues), "searched": searched, "unreadable": peeked.unreadable,
-		"delayed": count(delayed),
+		"delayed": count(delayed), "unique": unique,
 	}, err
+}
+
+type uniqueRuleRow struct {
+	Tag    string `json:"tag"`
+	Rule   string `json:"rule"`
+	Source string `json:"source"`
+}
+
+// uniqueRulesOf lists the tags of a topic that have their own rule for unique keys.
+func uniqueRulesOf(ctx context.Context, broker *client.Client, topic string) ([]uniqueRuleRow, error) {
+	has, err := plumbing.UniqueRules(ctx, broker, topic)
+	rows := make([]uniqueRuleRow, len(has.Rules))
+	for i, x := range has.Rules {
+		rows[i] = uniqueRuleRow{x.Tag, x.String(), plumbing.SourceOf(x.Declared)}
+	}
+	return rows, err
 }
 
 // peekedRows collects messages of several queues, and counts those that are damaged.

@@ -1,4 +1,5 @@
-// Package declare creates the groups, topics and schedules that a worker states in its code.
+// Package declare turns what a worker states in its code into the declarations of its consumers. It also applies the settings
+// that belong to no session.
 package declare
 
 import (
@@ -12,52 +13,52 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
-	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// Group is what a worker's code says about the rules of its group.
-type Group struct {
-	Name string
-	// Stated has the rules that the code sets one by one, and All also those of its profile.
-	Stated, All protocol.GroupRules
-	// Retries and Timeout are the largest of the worker's tasks.
+// Worker is what a worker's code says about one of its subscriptions.
+type Worker struct {
+	// Stated has the rules of the group that the code sets one by one.
+	Stated protocol.GroupRules
+	// Retries and Timeout are the largest of the tasks.
 	Retries int
 	Timeout time.Duration
+	// Tasks has an entry for each task, and Schedules for each task that has one, under the task's name.
+	Tasks     []KeyRule
+	Schedules []Schedule
 }
 
-// Apply creates the group if it is missing, and otherwise has the broker apply the stated rules that are stricter. It
-// returns the rules that the group then has. It waits for a broker that is down until ctx ends. Any error other than that
-// of ctx is a final refusal.
-func (g Group) Apply(ctx context.Context, c *client.Client, log *slog.Logger) (current protocol.GroupRules, err error) {
-	if g.Stated.MaxFailures == 0 {
-		AllowRetries(&g.All, g.Retries)
+// Consumer returns a consumer that declares w with each of its sessions. It returns an error if a schedule is invalid.
+func (w Worker) Consumer(c *client.Client, group, topic string, o client.ConsumerOptions) (*client.Consumer, error) {
+	r := protocol.DeclareRequest{Rules: w.Stated.Values(), MinTotalMs: uint64(w.Timeout.Milliseconds())}
+	if w.Retries > 0 {
+		r.MinFailures = uint8(w.Retries + 1)
 	}
-	stated := g.Stated
-	stated.MaxTotalMs = 0 // only a timeout changes this limit of an existing group
-	if limit := g.All.MaxTotalMs; g.Stated.MaxTotalMs == 0 && limit != 0 && uint64(g.Timeout.Milliseconds()) > limit {
-		stated.MaxTotalMs = uint64(g.Timeout.Milliseconds())
-		g.All.MaxTotalMs, g.All.MaxRenewals = stated.MaxTotalMs, cmp.Or(g.Stated.MaxRenewals, protocol.UnlimitedRenewals)
+	isScheduled := map[string]bool{}
+	for _, s := range w.Schedules {
+		encoded, err := clienthook.Of(c).EncodeSchedule(&s.Schedule)
+		if err != nil {
+			return nil, fmt.Errorf("schedule %s: %v", s.Name, err) // a wrapped ErrInvalid would count as a wrong command line
+		}
+		r.Schedules = append(r.Schedules, protocol.TaskSchedule{StatesSkipIfOpen: s.StatesSkipIfOpen, Schedule: *encoded})
+		isScheduled[s.Name] = true
 	}
-	err = untilAnswered(ctx, log.With("group", g.Name), "cannot create a group; retrying", func() error {
-		// It looks first, because a user who may only consume is not allowed to send CREATE_GROUP.
-		_, err := clienthook.Of(c).GroupRules(ctx, g.Name)
-		if errors.Is(err, client.ErrGroupNotFound) {
-			err = plumbing.CreateGroup(ctx, c, g.Name, g.All)
+	// The other tasks only serve to remove what they no longer have, so they are listed as far as there is room.
+	var others []protocol.UniqueRule
+	for _, x := range w.Tasks {
+		if x.isStated() || isScheduled[x.Task] {
+			r.Tasks = append(r.Tasks, x.wire())
+		} else if x.Task != "" && len(x.Task) <= protocol.MaxFieldBytes {
+			others = append(others, x.wire())
 		}
-		if err != nil && !errors.Is(err, client.ErrExists) {
-			return err
-		}
-		if stated != (protocol.GroupRules{}) {
-			err := clienthook.Of(c).Call(ctx, protocol.OpStateRules, nil, &protocol.GroupRequest{Name: g.Name, Rules: stated}, nil)
-			if err != nil {
-				return err
-			}
-		}
-		current, err = clienthook.Of(c).GroupRules(ctx, g.Name)
-		return err
-	})
-	return current, err
+	}
+	// The broker keeps one copy of equal declarations.
+	byTag := func(a, b protocol.UniqueRule) int { return cmp.Compare(a.Tag, b.Tag) }
+	slices.SortFunc(others, byTag)
+	r.Tasks = append(r.Tasks, others[:min(len(others), max(protocol.MaxDeclaredKeyRules-len(r.Tasks), 0))]...)
+	slices.SortFunc(r.Tasks, byTag)
+	slices.SortFunc(r.Schedules, func(a, b protocol.TaskSchedule) int { return cmp.Compare(a.Name, b.Name) })
+	return clienthook.Of(c).DeclaringConsumer(group, topic, o, r), nil
 }
 
 // MaxRetries is the most retries that a task can ask for, because a group's limit on failures is at most 254.
@@ -67,20 +68,6 @@ const MaxRetries = 253
 func AllowRetries(rules *protocol.GroupRules, retries int) {
 	if rules.MaxFailures != 0 {
 		rules.MaxFailures = max(rules.MaxFailures, uint8(retries+1))
-	}
-}
-
-// WarnAboutLimits logs if the current rules of the group end a job before its last retry, or an attempt before its timeout.
-func (g Group) WarnAboutLimits(log *slog.Logger, current protocol.GroupRules) {
-	if int(current.MaxFailures) <= g.Retries {
-		log.Warn("the group allows fewer retries than a task asks for", "group", g.Name, "retries", g.Retries,
-			"max_failures", current.MaxFailures,
-			"hint", fmt.Sprintf("run leasemq group update %s --max-failures %d", g.Name, g.Retries+1))
-	}
-	if limit := current.MaxTotalMs; limit != 0 && limit < uint64(g.Timeout.Milliseconds()) {
-		log.Warn("the group ends an attempt before the timeout of a task", "group", g.Name, "timeout", g.Timeout,
-			"max_total", protocol.TextOfMs(limit),
-			"hint", fmt.Sprintf("run leasemq group update %s --max-total %v", g.Name, g.Timeout))
 	}
 }
 
@@ -113,6 +100,6 @@ func isFinal(err error) bool {
 		return true
 	}
 	// A worker cannot run without its group, but it must not wait until there is room for a schedule or a setting.
-	optional := []protocol.Opcode{protocol.OpPutSchedule, protocol.OpPutTopic, protocol.OpCreateTopic, protocol.OpUpdateTopic, protocol.OpPutUniqueRules}
+	optional := []protocol.Opcode{protocol.OpPutSchedule, protocol.OpPutTopic, protocol.OpCreateTopic, protocol.OpUpdateTopic}
 	return slices.Contains(optional, protocol.Opcode(e.Op)) && (e.Status == client.StatusLimitExceeded || e.Status == client.StatusStoreFull)
 }

@@ -14,11 +14,15 @@ import (
 const ownTopicHint = "to run a task on workers of its own, give it a topic: topic= in Python, a queue in Django, task.Topic in Go"
 
 // CheckFilter returns an error if a worker would make its group skip the jobs of one of its tasks. That happens if the
-// tags that it asks for, or those of the group's filter, omit the task. It waits for a broker that is down until ctx ends.
+// tags that it asks for omit the task, or if it asks for none and the group's filter omits it.
+// It waits for a broker that is down until ctx ends.
 func CheckFilter(ctx context.Context, c *client.Client, log *slog.Logger, group, topic string, tasks, asked []string) error {
 	if task, ok := firstMissing(tasks, asked); ok && len(asked) > 0 {
 		return fmt.Errorf("the tag filter omits the task %q, so the group %s would skip its jobs for all workers; %s",
 			task, group, ownTopicHint)
+	}
+	if len(asked) > 0 { // the consumer adds them to the filter, or waits for it
+		return nil
 	}
 	var matched []string
 	var filterSize int

@@ -83,7 +83,6 @@ class Registry:
         self.tasks: dict[str, Definition] = {}  # including the remote ones
         self.task_settings: dict[str, TaskSettings] = {}  # by topic
         self.task_sets: set[TaskSet] = set()
-        self.program = ""  # in a worker, tells this App from that of another program with the same tasks
 
     def add_task(self, task: Definition) -> None:
         if other := self.tasks.get(task.name):
@@ -338,8 +337,8 @@ class App(Sender, _TaskDecorators):
         value that cannot be encoded or exceeds 256 KiB is discarded, and the job is still done. With ``steps=True``,
         the function can use leasemq.step.
 
-        ``rules`` are the flags of ``leasemq group create``, as in ``ordered=True`` or ``max_failures=3``. A new group
-        gets all of them. An existing group gets an order, a rate or a limit per key that is stricter than its own.
+        ``rules`` are the flags of ``leasemq group create``, as in ``ordered=True`` or ``max_failures=3``. They apply
+        unless an operator has set them. While the running workers differ, the safest value applies.
         """
         return self._subscribe(topic, group, concurrency, rules, None, result, check_switch("steps", steps))
 

@@ -35,20 +35,28 @@ func (sc *Schedules) ReadPut(o *request.Request, body []byte) error {
 	if err := put.Validate(); err != nil {
 		return err
 	}
-	var err error
-	if put.times, err = timetable.New(put.Cron, put.Zone, put.EveryMs); err == nil {
-		put.Cron, put.Zone = timetable.Normalize(put.Cron, put.Zone)
-		err = checkMessage(put.Message)
-	}
-	if err == nil {
-		if name, ok := codec.Priority(put.Message); ok {
-			err = put.priority.UnmarshalText(name)
-		}
-	}
+	checked, err := checkPut(*put.Schedule)
 	if err != nil {
 		return request.Refusal(protocol.Invalid, 0, err.Error())
 	}
+	o.Args = checked
 	return nil
+}
+
+// checkPut checks the times and the message of a validated schedule.
+func checkPut(s protocol.Schedule) (put *Put, err error) {
+	put = &Put{Schedule: &s}
+	if put.times, err = timetable.New(put.Cron, put.Zone, put.EveryMs); err != nil {
+		return nil, err
+	}
+	put.Cron, put.Zone = timetable.Normalize(put.Cron, put.Zone)
+	if err := checkMessage(put.Message); err != nil {
+		return nil, err
+	}
+	if name, ok := codec.Priority(put.Message); ok {
+		err = put.priority.UnmarshalText(name)
+	}
+	return put, err
 }
 
 // checkMessage returns an error if a payload cannot be sent at every tick.
@@ -89,7 +97,40 @@ func (sc *Schedules) DecidePut(o *request.Request) {
 		o.Refused(node.AtLimit(what, "schedules", sc.Limits.Schedules))
 		return
 	}
-	rec := codec.Schedule{
+	if o.Refused(sc.CheckPriority(put, put.Topic)) {
+		return
+	}
+	rec := sc.recordOf(put, old)
+	if slot, exists := sc.State.Topics.Named(put.Topic); exists {
+		rec.Topic = sc.State.Topics.At(slot).ID
+	}
+	changed := old == nil || !bytes.Equal(rec.Append(nil), old.Schedule.Append(nil))
+	if old != nil && old.Topic == rec.Topic && !IsDeclared(old) && codec.Program(put.Message) != "" {
+		changed = false // a worker of version 0.11 does not replace the operator's schedule
+	}
+	if changed && o.Refused(sc.store(o, put.Topic, rec)) {
+		return
+	}
+	a := protocol.PutScheduleAnswer{Created: old == nil, Changed: changed}
+	if s := sc.State.Schedules.Named(put.Name); !s.Paused {
+		a.NextMs = uint64(put.times.Next(s.AfterMs()))
+	}
+	o.Reply(&a)
+}
+
+// CheckPriority refuses a schedule that has a priority, if its topic exists without priorities.
+func (sc *Schedules) CheckPriority(put *Put, topic string) error {
+	slot, exists := sc.State.Topics.Named(topic)
+	if exists && put.priority != protocol.PriorityNormal && sc.State.Topics.At(slot).LevelQueues() == 0 {
+		return request.Refusal(protocol.Invalid, 0,
+			"the topic has no priorities: turn them on with leasemq topic update "+topic+" --priorities")
+	}
+	return nil
+}
+
+// recordOf returns the record of a schedule, without its topic. old is the schedule that it replaces, or nil.
+func (sc *Schedules) recordOf(put *Put, old *state.Schedule) *codec.Schedule {
+	rec := &codec.Schedule{
 		Op: codec.OpUpdate, SinceMs: sc.Clock.Wall().UnixMilli(), EveryMs: put.EveryMs, SkipIfOpen: put.SkipIfOpen,
 		Name: []byte(put.Name), Cron: []byte(put.Cron), Zone: []byte(put.Zone), Message: put.Message,
 	}
@@ -98,24 +139,7 @@ func (sc *Schedules) DecidePut(o *request.Request) {
 	} else if dropped := sc.recentlyDropped(put.Name); old == nil && dropped != nil && put.hasTimesOf(dropped) {
 		rec.SinceMs = dropped.AfterMs()
 	}
-	if slot, exists := sc.State.Topics.Named(put.Topic); exists {
-		topic := sc.State.Topics.At(slot)
-		if put.priority != protocol.PriorityNormal && topic.LevelQueues() == 0 { // a topic never loses its priorities
-			o.Refuse(protocol.Invalid, 0,
-				"the topic has no priorities: turn them on with leasemq topic update "+put.Topic+" --priorities")
-			return
-		}
-		rec.Topic = topic.ID
-	}
-	changed := old == nil || !bytes.Equal(rec.Append(nil), old.Schedule.Append(nil))
-	if changed && o.Refused(sc.store(o, put.Topic, &rec)) {
-		return
-	}
-	a := protocol.PutScheduleAnswer{Created: old == nil, Changed: changed}
-	if s := sc.State.Schedules.Named(put.Name); !s.Paused {
-		a.NextMs = uint64(put.times.Next(s.AfterMs()))
-	}
-	o.Reply(&a)
+	return rec
 }
 
 func (put *Put) hasTimesOf(s *state.Schedule) bool {
@@ -134,10 +158,15 @@ func (sc *Schedules) store(o *request.Request, topic string, rec *codec.Schedule
 		return err
 	}
 	rec.Topic = sc.State.Topics.At(slot).ID
+	sc.Append(rec)
+	return nil
+}
+
+// Append stores a schedule. The caller has reserved PutLogBytes.
+func (sc *Schedules) Append(rec *codec.Schedule) {
 	sc.Tx.Append(rec)
 	delete(sc.dropped, string(rec.Name))
 	sc.Later(sc.Loop.Kick)
-	return nil
 }
 
 // Delete deletes a schedule. The messages that it has sent stay.

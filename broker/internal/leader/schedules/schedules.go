@@ -6,7 +6,6 @@
 package schedules
 
 import (
-	"cmp"
 	"errors"
 	"maps"
 	"strconv"
@@ -21,6 +20,7 @@ import (
 	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/system/background"
 	"github.com/leasemq/leasemq/internal/text/timetable"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // Schedules serves the requests for schedules, and runs the loop that sends their ticks.
@@ -46,9 +46,6 @@ type plan struct {
 	nextMs int64
 	err    error // why there is no next tick
 	warned bool  // a warning about this version was logged
-
-	program  string // that has put the schedule for one of its tasks, or empty
-	dropAtMs int64  // the lease clock at which the schedule is dropped; 0 while its program may still have it
 }
 
 // New returns the schedules of a node, with the loop stopped. topicToUse finds or creates the topic of a request.
@@ -83,11 +80,11 @@ func (sc *Schedules) Pass(run background.Run) time.Duration {
 		if !run.Current() || sc.Stopping() {
 			break
 		}
-		if s.Paused { // it is not dropped either, so that a rollback finds it paused
+		if s.Paused {
 			continue
 		}
 		p := sc.planFor(name, s, shards)
-		if sc.dropUndeclared(name, p) || !p.isOwn {
+		if !p.isOwn {
 			continue
 		}
 		var err error
@@ -124,8 +121,7 @@ func (sc *Schedules) planFor(name string, s *state.Schedule, shards *state.Shard
 	if p != nil && p.of == s && p.shards == shards {
 		return p
 	}
-	before := cmp.Or(p, new(plan)) // each tick makes a new version of the schedule
-	p = &plan{of: s, shards: shards, isOwn: shards.Owns(s), program: codec.Program(s.Message), dropAtMs: before.dropAtMs}
+	p = &plan{of: s, shards: shards, isOwn: shards.Owns(s)}
 	if p.times, p.err = timetable.New(string(s.Cron), string(s.Zone), s.EveryMs); p.err == nil {
 		if p.nextMs = p.times.Next(s.AfterMs()); p.nextMs == 0 {
 			p.err = errors.New("it has no further tick")
@@ -169,8 +165,12 @@ func (sc *Schedules) tick(name string, p *plan, nowMs int64) error {
 	return nil
 }
 
-// maySkip reports whether the next tick of a schedule depends on its previous job.
-func maySkip(s *state.Schedule) bool { return s.SkipIfOpen && s.Current.SentMs != 0 }
+// maySkip reports whether the next tick of a schedule depends on its previous job. A tick has no unique key, so a tag that is
+// unique until its job has ended implies SkipIfOpen. It needs the lock.
+func (sc *Schedules) maySkip(s *state.Schedule) bool {
+	rule, ok := sc.State.Topics.StoredUniqueRule(s.Topic, string(codec.Tag(s.Message)))
+	return s.Current.SentMs != 0 && (s.SkipIfOpen || ok && rule.Until == protocol.UniqueUntilEnded)
+}
 
 func previousMessage(s *state.Schedule) state.MessageName {
 	return state.MessageName{Topic: s.Topic, Queue: s.Current.Queue, Offset: s.Current.Offset}
@@ -180,9 +180,7 @@ func previousMessage(s *state.Schedule) state.MessageName {
 // next message m. It reads nothing if no group has the job open. It takes the lock.
 func (sc *Schedules) previousJob(s *state.Schedule, m *send.Message) dedup.Job {
 	guess, open := dedup.Job{TagHash: m.TagHash}, false
-	if maySkip(s) {
-		sc.Hold(func(*journal.Tx) { open = sc.State.IsOpen(previousMessage(s), m.TagHash) })
-	}
+	sc.Hold(func(*journal.Tx) { open = sc.maySkip(s) && sc.State.IsOpen(previousMessage(s), m.TagHash) })
 	if open {
 		if job, ok := sc.ReadJob(previousMessage(s)); ok {
 			return job
@@ -203,7 +201,7 @@ func (sc *Schedules) appendTick(s *state.Schedule, rec *codec.Tick, m *send.Mess
 	topics := sc.State.Topics
 	slot := topics.SlotOf(s.Topic)
 	_, err := sc.Tx.Write(need, func(tx *journal.Tx) {
-		if maySkip(s) && sc.State.StandsFor(previousMessage(s), previous, m.TagHash, sc.Now()) {
+		if sc.maySkip(s) && sc.State.StandsFor(previousMessage(s), previous, m.TagHash, sc.Now()) {
 			rec.Skipped++
 			tx.Append(rec)
 			return

@@ -71,12 +71,14 @@ func (sd *Sender) PutUniqueRules(o *request.Request, r *protocol.PutUniqueRulesR
 		old, ok := topics.StoredUniqueRule(id, x.Tag)
 		if !ok {
 			added++
+		} else if x.Declared && !old.Declared && !slices.Contains(r.Removed, x.Tag) {
+			continue // a worker of version 0.11 does not replace the operator's rule
 		}
 		if old != x || len(records) > 0 && slices.Contains(r.Removed, x.Tag) {
 			records = append(records, codec.UniqueRule{Topic: id, Declared: x.Declared, Until: uint8(x.Until), ForMs: x.ForMs, Tag: []byte(x.Tag)})
 		}
 	}
-	if len(records) == 0 || o.Refused(cmp.Or(sd.admitUniqueRules(id, r.Topic, added), sd.Tx.Admit(node.NewState(o.Reserved)))) {
+	if len(records) == 0 || o.Refused(cmp.Or(sd.AdmitUniqueRules(id, r.Topic, added), sd.Tx.Admit(node.NewState(o.Reserved)))) {
 		return
 	}
 	sd.Tx.RecordFormat() // it decides how the rules apply to generated keys
@@ -85,7 +87,8 @@ func (sd *Sender) PutUniqueRules(o *request.Request, r *protocol.PutUniqueRulesR
 	}
 }
 
-func (sd *Sender) admitUniqueRules(id uint32, topic string, added int) error {
+// AdmitUniqueRules returns the refusal of further rules for a topic, or nil.
+func (sd *Sender) AdmitUniqueRules(id uint32, topic string, added int) error {
 	ofTopic, total := sd.State.Topics.NumUniqueRules(id)
 	switch {
 	case added == 0:
@@ -98,4 +101,19 @@ func (sd *Sender) admitUniqueRules(id uint32, topic string, added int) error {
 			protocol.MaxTopicUniqueRules, protocol.MaxUniqueRules, topic))
 	}
 	return nil
+}
+
+// HandBackUniqueRule lets workers decide the rule of a tag. The request must have reserved room for the record.
+func (sd *Sender) HandBackUniqueRule(o *request.Request, topic, tag string) {
+	slot, ok := sd.Topic(o, topic)
+	if !ok {
+		return
+	}
+	id := sd.State.Topics.At(slot).ID
+	switch r, ok := sd.State.Topics.StoredUniqueRule(id, tag); {
+	case !ok:
+		o.Refuse(protocol.Invalid, 0, fmt.Sprintf("the tag %.40q has no rule of its own; leasemq topic show %s lists them", tag, topic))
+	case !r.Declared:
+		sd.Tx.Append(&codec.UniqueRule{Topic: id, Declared: true, Until: uint8(r.Until), ForMs: r.ForMs, Tag: []byte(tag)})
+	}
 }

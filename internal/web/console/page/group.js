@@ -39,6 +39,7 @@ export async function group(query) {
   const settings = [
     { title: "setting", cell: (s) => s.name },
     { title: "value", cell: (s) => (s.default ? s.value : el("b", {}, s.value)) },
+    { title: "source", cell: (s) => s.source || "-" },
     { title: "meaning", class: "text", cell: (s) => s.meaning },
   ];
   return {

@@ -32,7 +32,7 @@ export async function topics(query) {
 }
 
 async function stored(query) {
-  const { list, queues, looked, searched, unreadable, delayed } = await ask("stored", query);
+  const { list, queues, looked, searched, unreadable, delayed, unique } = await ask("stored", query);
   const listed = searched ? "The whole topic is searched for the key"
     : `Up to 10 of each ${looked < queues ? `of the first ${looked} queues` : "queue"}`;
   const noMatch = searched?.gaps.length === 0 ? "no message matches" : noListedMatch;
@@ -43,8 +43,15 @@ async function stored(query) {
       note(`${listed}, including done messages. Viewing does not consume them.`, leftOut(unreadable)),
       +delayed > 0 ? el("p", {}, el("a", { href: address("delayed", { topic: query.topic }) }, plural(delayed, "delayed message")), " will be listed here when due.") : "",
       searched ? gapsOf(searched, query) : ""],
-    filter: list, content: [storedMessages(list.rows, query.q ? noMatch : +delayed > 0 ? "no message is due yet" : "the topic has no messages"), more(list)],
+    filter: list, content: [storedMessages(list.rows, query.q ? noMatch : +delayed > 0 ? "no message is due yet" : "the topic has no messages"), more(list),
+      ...uniqueRules(unique)],
   };
+}
+
+// uniqueRules shows the tags that have their own rule for unique keys.
+function uniqueRules(rows) {
+  const columns = ["tag", "rule", "source"].map((title) => ({ title, cell: (x) => x[title] }));
+  return rows.length === 0 ? [] : [el("h2", {}, "Unique keys"), table(columns, rows)];
 }
 
 // leftOut is the sentence about the damaged messages that a list lacks.

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import argparse
 import faulthandler
-import hashlib
 import importlib
 import io
 import json
@@ -154,11 +153,6 @@ def _load_checked(load: Callable[[], tuple[App, Sequence[str]]], name: str, sele
             task.load_codec()
     except TypeError as error:
         raise UsageError(str(error)) from None
-    # In containers, many programs have the same directory and the same name for their App.
-    own_tasks = sorted(task.name for task in app._registry.tasks.values() if not task.remote)
-    # The second identity outlasts a deployment that adds or removes tasks.
-    identities = (os.getcwd(), name, own_tasks), (os.getcwd(), name)
-    app._registry.program = "\n".join(hashlib.sha256(repr(x).encode()).hexdigest() for x in identities)
     selection.topics += topics
     serve.check_green_threads(selection.apply(app._registry))
     return app

@@ -137,18 +137,17 @@ class _Worker:
         subscriptions = self._subscriptions.values()
         entries = [
             {"topic": s.topic, "group": s.group, "concurrency": s.max_jobs, "rules": s.rules}
-            | {"program": self._registry.program}
             | {"steps": s.has_steps or [name for name, task in s.tasks.items() if task.has_steps]}
             | ({"priorities": True, "retries": s.retries, "timeouts_ms": s.timeouts_ms} if s.tasks else {})
             | ({"tasks": list(s.tasks)} | _unique_fields(self._registry.unique_rules(s.topic)) if s.tasks else {})
             for s in subscriptions
         ]
-        task_topics = [s.topic for s in self._registry.subscriptions.values() if s.tasks]  # also those not selected
         schedules = [
             {"name": t.name}
             | ({"every_ms": t.every_ms} if t.cron is None else {"cron": t.cron, "zone": t.zone or ""})
             | {"topic": t.topic, "tag": t.name, "body": "{}", "priority": t.priority}
-            | {"skip_if_open": t.skip_if_open, "program": self._registry.program, "program_topics": task_topics}
+            | {"skip_if_open": t.skip_if_open}
+            | {"program": t.topic}  # without it, leasemq work 0.11 would put the schedule as an operator's
             for s in subscriptions
             for t in s.tasks.values()
             if t.has_schedule

@@ -1,0 +1,361 @@
+package broker
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/testing/testsize"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// deployment is the workers of the group g and the topic jobs. Their sessions time out after deployTimeout.
+type deployment struct {
+	*rig
+	c       *conn
+	running map[uint64]*protocol.DeclareRequest // nil for a worker of version 0.11
+	started int
+}
+
+const deployTimeout = 10 * time.Second
+
+func newDeployment(t *testing.T, change func(*Options)) *deployment {
+	r := newRig(t, change)
+	f := &deployment{rig: r, c: r.dialWithFeatures(), running: map[uint64]*protocol.DeclareRequest{}}
+	f.c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "jobs", Queues: 1}, nil)
+	return f
+}
+
+// code returns a declaration with the task "t", which has the given unique rule and interval unless those are zero.
+func (f *deployment) code(rules protocol.GroupRules, unique protocol.UniqueRule, every time.Duration) *protocol.DeclareRequest {
+	unique.Declared, unique.Tag = unique != protocol.UniqueRule{}, "t"
+	d := &protocol.DeclareRequest{Create: true, Group: "g", Topic: "jobs", Rules: rules.Values(), Tasks: []protocol.UniqueRule{unique}}
+	if every != 0 {
+		message, _ := (&codec.Message{Tag: "t"}).Append(nil)
+		s := protocol.Schedule{Name: "t", Topic: "jobs", EveryMs: uint64(every.Milliseconds()), Message: message}
+		d.Schedules = []protocol.TaskSchedule{{Schedule: s}}
+	}
+	return d
+}
+
+func (f *deployment) stating(rules protocol.GroupRules) *protocol.DeclareRequest {
+	return f.code(rules, protocol.UniqueRule{}, 0)
+}
+
+func (f *deployment) declare(session uint64, d *protocol.DeclareRequest) (a protocol.DeclareAnswer) {
+	f.t.Helper()
+	if d != nil {
+		r := *d
+		r.Session = session
+		f.c.ok(protocol.OpDeclare, 0, &r, &a)
+	}
+	return a
+}
+
+func (f *deployment) start(d *protocol.DeclareRequest) uint64 {
+	f.t.Helper()
+	f.declare(0, d)
+	f.started++
+	session := f.c.register("g", fmt.Sprint(f.started)).Session
+	f.declare(session, d)
+	f.running[session] = d
+	return session
+}
+
+func (f *deployment) stop(session uint64) {
+	delete(f.running, session)
+	f.c.ok(protocol.OpUnregister, 0, &protocol.UnregisterRequest{Session: session}, nil)
+}
+
+func (f *deployment) sessions() []uint64 { return slices.Sorted(maps.Keys(f.running)) }
+
+func (f *deployment) wait(d time.Duration) { f.c.keepAlive(d, f.sessions()...) }
+
+// settle waits until the workers that have stopped no longer count.
+func (f *deployment) settle() { f.wait(deployTimeout + 2*time.Second) }
+
+// restartBroker calls check after each of the declarations that follow, which come in the given order.
+func (f *deployment) restartBroker(order []uint64, check func()) {
+	f.restart()
+	f.c = f.dialWithFeatures()
+	for _, session := range order {
+		f.declare(session, f.running[session])
+		check()
+	}
+}
+
+func (f *deployment) set(rules protocol.GroupRules) {
+	f.c.ok(protocol.OpUpdateGroup, 0, &protocol.GroupRequest{Name: "g", Rules: rules}, nil)
+}
+
+func (f *deployment) handBack(r protocol.HandBackRequest) { f.c.ok(protocol.OpHandBack, 0, &r, nil) }
+
+// declaredValues is what the versions of the tests differ in.
+type declaredValues struct {
+	rate     uint32 // per minute
+	failures uint8
+	unique   protocol.UniqueRule
+	every    time.Duration
+}
+
+func (f *deployment) values() (v declaredValues) {
+	rules := f.groupRules("g")
+	v.rate, v.failures = rules.MaxRate*(60_000/rules.RatePerMs), rules.Limits.Failures
+	var a protocol.ListUniqueRulesAnswer
+	if f.c.ok(protocol.OpListUniqueRules, 0, &protocol.NameRequest{Name: "jobs"}, &a); len(a.Rules) > 0 {
+		v.unique = protocol.UniqueRule{Until: a.Rules[0].Until, ForMs: a.Rules[0].ForMs}
+	}
+	if list := f.c.schedules(); len(list) > 0 {
+		v.every = time.Duration(list[0].EveryMs) * time.Millisecond
+	}
+	return v
+}
+
+func (f *deployment) version(v declaredValues) *protocol.DeclareRequest {
+	rules := protocol.GroupRules{MaxFailures: v.failures}
+	if v.rate != 0 {
+		rules.MaxRate, rules.RatePerMs = v.rate, 60_000
+	}
+	return f.code(rules, v.unique, v.every)
+}
+
+func (f *deployment) want(when string, want declaredValues) {
+	f.t.Helper()
+	if got := f.values(); got != want {
+		f.t.Fatalf("%s, the values are %+v, want %+v", when, got, want)
+	}
+}
+
+var (
+	strictVersion = declaredValues{rate: 6, failures: 30, unique: protocol.UniqueRule{ForMs: 86_400_000}, every: time.Hour}
+	looseVersion  = declaredValues{rate: 6000, failures: 1, unique: protocol.UniqueRule{Until: protocol.UniqueUntilStarted}, every: 2 * time.Hour}
+	bareVersion   = declaredValues{rate: 60, failures: 5}
+)
+
+func TestACanaryLoosensNothingAndADeployAndItsRollbackApply(t *testing.T) {
+	t.Parallel()
+	f := newDeployment(t, nil)
+	old := f.start(f.version(strictVersion))
+	canary := f.start(f.version(looseVersion))
+	if got := f.declare(canary, f.running[canary]).Overrides; len(got) != 4 {
+		t.Errorf("the canary is told of these overrides: %+v", got)
+	}
+	f.settle()
+	f.want("beside the canary", strictVersion)
+	f.stop(old)
+	f.wait(deployTimeout - time.Second)
+	f.want("while the old worker may restart", strictVersion)
+	f.settle()
+	f.want("after the deploy", looseVersion)
+	f.stop(canary)
+	f.wait(time.Minute)
+	f.again(func(when string) {
+		f.c = f.dialWithFeatures()
+		f.want("without workers, "+when, looseVersion)
+	})
+	f.start(f.version(strictVersion))
+	f.want("after the rollback", strictVersion)
+}
+
+func TestARestartOfAllWorkersRemovesNothingWithinTheSessionTimeout(t *testing.T) {
+	t.Parallel()
+	f := newDeployment(t, nil)
+	first := f.start(f.version(strictVersion))
+	f.settle()
+	f.stop(first)
+	f.start(f.version(bareVersion))
+	f.want("at first", declaredValues{bareVersion.rate, bareVersion.failures, strictVersion.unique, strictVersion.every})
+	f.settle()
+	f.want("later", bareVersion)
+}
+
+func TestNothingIsLoosenedOrRemovedBesideAWorkerOfVersion011(t *testing.T) {
+	t.Parallel()
+	f := newDeployment(t, nil)
+	f.stop(f.start(f.version(strictVersion)))
+	old := f.start(nil)
+	f.start(f.version(bareVersion))
+	f.wait(time.Minute)
+	f.want("beside the old worker", strictVersion)
+	f.stop(old)
+	f.settle()
+	f.want("after it", bareVersion)
+}
+
+func TestAnOperatorsValuesStayUntilTheyAreHandedBack(t *testing.T) {
+	t.Parallel()
+	f := newDeployment(t, nil)
+	d := f.version(strictVersion)
+	f.start(d)
+	f.set(protocol.GroupRules{MaxRate: looseVersion.rate, MaxFailures: looseVersion.failures})
+	f.c.putUniqueRules("jobs", protocol.UniqueRule{Tag: "t", Until: protocol.UniqueUntilStarted})
+	f.c.putSchedule(&f.version(looseVersion).Schedules[0].Schedule)
+	f.restartBroker(f.sessions(), func() {})
+	f.start(d)
+
+	// A worker of version 0.11 writes its values itself.
+	marked := d.Schedules[0].Schedule
+	marked.Message, _ = codec.WithProgram(marked.Message)
+	f.c.putSchedule(&marked)
+	f.c.putUniqueRules("jobs", d.Tasks[0])
+	f.c.stateRules("g", protocol.GroupRules{MaxRate: strictVersion.rate, RatePerMs: 60_000})
+	f.settle()
+	f.want("beside the workers", looseVersion)
+
+	f.handBack(protocol.HandBackRequest{Subject: protocol.SubjectRules, Group: "g", Rules: ^protocol.RuleSet(0)})
+	f.handBack(protocol.HandBackRequest{Subject: protocol.SubjectUniqueRule, Topic: "jobs", Name: "t"})
+	f.handBack(protocol.HandBackRequest{Subject: protocol.SubjectSchedule, Name: "t"})
+	f.want("once they are handed back", strictVersion)
+}
+
+func TestADeclarationWithoutTheRightToManageChangesNothing(t *testing.T) {
+	t.Parallel()
+	f := newDeployment(t, nil)
+	f.stop(f.start(f.version(strictVersion)))
+	f.c.addUser("root")
+	f.as("root").addUser("worker", "consume group:g", "consume topic:jobs")
+	f.c = f.as("worker")
+	f.start(f.version(bareVersion))
+	f.settle()
+	f.want("beside the worker", strictVersion)
+	f.as("root").createGroup("other", protocol.GroupRules{})
+	stranger := f.stating(protocol.GroupRules{})
+	if stranger.Group = "other"; f.c.call(protocol.OpDeclare, 0, stranger).Status != protocol.NotAllowed {
+		t.Error("a declaration is not refused in a group in which its user may not consume")
+	}
+	for command, d := range map[string]*protocol.DeclareRequest{
+		"leasemq group update g --ordered": f.stating(protocol.GroupRules{Ordered: true}),
+		"leasemq topic unique jobs":        f.version(looseVersion),
+	} {
+		if a := f.c.call(protocol.OpDeclare, 0, d); a.Status != protocol.NotAllowed || !strings.Contains(string(a.body), command) {
+			t.Errorf("want a refusal with %q, got %s: %q", command, a.Status, a.body)
+		}
+	}
+}
+
+func TestAThousandWorkersThatStartTogetherAppendOnlyForTheFirst(t *testing.T) {
+	t.Parallel()
+	f := newDeployment(t, unverified)
+	d := f.version(strictVersion)
+	d.Profile = protocol.Profiles[0].Rules.Values()
+	appended := func() uint64 {
+		e := f.e.enter()
+		defer e.Unlock()
+		return e.Log.Appended()
+	}
+	f.declare(0, d)
+	var sessions []uint64
+	for i := range 1000 {
+		sessions = append(sessions, f.c.register("g", fmt.Sprint(i)).Session)
+	}
+	before := appended()
+	for _, session := range sessions {
+		f.declare(0, d)
+		f.declare(session, d)
+	}
+	if n := appended() - before; n != 0 {
+		t.Errorf("the declarations have appended %d bytes", n)
+	}
+	f.want("afterwards", strictVersion)
+}
+
+func TestOnlyUniqueUntilEndedSkipsTicks(t *testing.T) {
+	t.Parallel()
+	for until, sent := range map[protocol.UniqueUntil]uint64{protocol.UniqueUntilEnded: 1, protocol.UniqueUntilStarted: 3, protocol.UniqueUntilWindow: 3} {
+		f := newDeployment(t, nil)
+		f.start(f.code(protocol.GroupRules{}, protocol.UniqueRule{Until: until, ForMs: 3_600_000}, time.Second))
+		f.wait(3 * time.Second)
+		if got := f.c.schedules()[0]; got.Sent != sent || got.Skipped != 3-sent {
+			t.Errorf("until %s, %d ticks are sent and %d skipped", until, got.Sent, got.Skipped)
+		}
+	}
+}
+
+func TestValuesFollowTheRunningWorkersInAnyOrderOfEvents(t *testing.T) {
+	t.Parallel()
+	rnd := testsize.Rand(t)
+	for range testsize.Choose(2, 6, 200) {
+		runRandomDeploys(newDeployment(t, nil), rnd)
+	}
+}
+
+func runRandomDeploys(f *deployment, rnd *rand.Rand) {
+	versions := []declaredValues{strictVersion, looseVersion, bareVersion}
+	of := map[uint64]declaredValues{}
+	start := func(v declaredValues) { of[f.start(f.version(v))] = v }
+	var operator declaredValues // zero fields are not set
+	overridden := map[uint32]bool{}
+	check := func() {
+		f.t.Helper()
+		got := f.values()
+		for session := range f.running {
+			v := of[session]
+			if got.rate > v.rate && !overridden[v.rate] || got.failures < v.failures && operator.failures == 0 {
+				f.t.Fatalf("%+v is less safe than the values of a live worker, %+v", got, v)
+			}
+			if v == strictVersion && got.unique != v.unique || v.every != 0 && (got.every == 0 || got.unique == protocol.UniqueRule{}) {
+				f.t.Fatalf("%+v lacks what a live worker declares, %+v", got, v)
+			}
+		}
+		if operator.failures != 0 && got.failures != operator.failures || operator.rate != 0 && got.rate > operator.rate {
+			f.t.Fatalf("%+v overrides the operator's %+v", got, operator)
+		}
+	}
+	start(versions[rnd.IntN(3)])
+	for range 40 {
+		sessions := f.sessions()
+		rnd.Shuffle(len(sessions), func(i, j int) { sessions[i], sessions[j] = sessions[j], sessions[i] })
+		switch event := rnd.IntN(10); {
+		case event < 2 || len(sessions) == 0:
+			start(versions[rnd.IntN(3)])
+		case event == 2:
+			f.stop(sessions[0])
+		case event == 3:
+			delete(f.running, sessions[0]) // it is killed, and its session expires
+		case event == 4:
+			f.restartBroker(sessions, check)
+		case event == 5:
+			f.wait(3 * deployTimeout) // for the sessions of killed workers, too
+			before := f.values()
+			f.stop(sessions[0])
+			f.wait(time.Duration(rnd.IntN(9)) * time.Second)
+			f.want("while a worker restarts", before)
+			start(of[sessions[0]])
+			f.want("after a worker's restart", before)
+		case event == 6:
+			operator = declaredValues{rate: 600, failures: 7}
+			f.set(protocol.GroupRules{MaxRate: operator.rate, MaxFailures: operator.failures})
+			for _, session := range sessions {
+				overridden[of[session].rate] = true
+			}
+			for session, v := range of { // a worker that has ended may still count
+				overridden[v.rate] = overridden[v.rate] || f.running[session] == nil
+			}
+		case event == 7:
+			f.handBack(protocol.HandBackRequest{Subject: protocol.SubjectRules, Group: "g", Rules: ^protocol.RuleSet(0)})
+			operator, overridden = declaredValues{}, map[uint32]bool{}
+		default:
+			f.wait(time.Duration(rnd.IntN(15)) * time.Second)
+		}
+		check()
+	}
+	last := versions[rnd.IntN(3)]
+	others := f.sessions()
+	start(last)
+	for _, session := range others {
+		f.stop(session)
+	}
+	f.wait(3 * deployTimeout)
+	if check(); operator != (declaredValues{}) {
+		last.failures = operator.failures
+		if last.rate >= operator.rate || f.values().rate != last.rate {
+			last.rate = operator.rate // check has verified that the stricter rate was overridden
+		}
+	}
+	f.want("when only one version runs", last)
+}

@@ -1,0 +1,370 @@
+package leader
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/leasemq/leasemq/broker/internal/declared"
+	"github.com/leasemq/leasemq/broker/internal/leader/schedules"
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/heartbeat"
+	"github.com/leasemq/leasemq/internal/storage/actionlog"
+	"github.com/leasemq/leasemq/internal/storage/journal"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+const (
+	// maxClaimBytes limits the memory of all claims. A session with a further one counts as having declared nothing.
+	maxClaimBytes = 64 << 20
+	claimOverhead = 1 << 10
+	// redecideAfterMs is the time after which a decision is repeated if the log had no room for it.
+	redecideAfterMs = 1000
+	declareLogBytes = 3 * node.SmallRecordBytes // a group and a topic
+)
+
+// declarations knows what the sessions declare, and keeps the rules of groups (declaredrules.go) and the unique rules and
+// schedules of tasks (declaredtasks.go) at the values that package declared chooses.
+//
+// Declarations are kept only in memory, and clients repeat them to a new leader. A live session that has not declared,
+// such as one of version 0.11, may rely on any value. So may the sessions that the previous leader knew. While there is
+// such a session, nothing is loosened or removed.
+type declarations struct {
+	*Leader
+	byKey     map[claimKey]*claim
+	bySession map[uint64]*claim
+	byTopic   map[string][]*claim // only those with tasks, oldest first
+	byGroup   map[uint32]*claimants
+	bytes     int
+	ledAtMs   int64 // the lease clock when this leader took over
+	nextDueMs int64 // no group is due earlier
+}
+
+// claimants are the sessions of one group. All times are on the lease clock.
+type claimants struct {
+	claims      []*claim // oldest first
+	numDeclared uint32   // live sessions that have a claim
+	// A session without a claim has ended, and counts until unknownUntilMs. It keeps unique rules and schedules from being
+	// removed until keepUntilMs, even if the group has been without sessions since.
+	unknownUntilMs, keepUntilMs int64
+	dueMs                       int64 // when the group must be decided again
+}
+
+// claim is a declaration, which the workers of one deployment share.
+type claim struct {
+	*declareRequest
+	key         claimKey
+	numSessions int
+	untilMs     int64 // without sessions, the claim counts until then
+	// isPast says that the group has been without sessions since the claim had any. It then only prevents removals.
+	isPast bool
+}
+
+type claimKey struct {
+	digest                         [sha256.Size]byte
+	group                          uint32
+	mayManageGroup, mayManageTopic bool
+	mayConsumeTopic                bool
+}
+
+// declareRequest is a checked DECLARE.
+type declareRequest struct {
+	protocol.DeclareRequest
+	rules     declared.Worker
+	schedules map[string]*schedules.Declared // by task
+	digest    [sha256.Size]byte
+	bytes     int
+}
+
+// readDeclare runs without the lock, because it may read zone files.
+func readDeclare(o *request.Request, body []byte) (err error) {
+	r := &declareRequest{bytes: 4*len(body) + claimOverhead, schedules: map[string]*schedules.Declared{}}
+	if err := r.Decode(bytes.Clone(body)); err != nil {
+		return err
+	}
+	o.Args = r
+	if err := r.Validate(); err != nil {
+		return err
+	}
+	r.digest = sha256.Sum256(body[8:]) // without the session
+	r.rules.Stated, _ = protocol.RulesOf(r.Rules)
+	r.rules.Profile, _ = protocol.RulesOf(r.Profile)
+	r.rules.Needs = protocol.GroupRules{MaxFailures: r.MinFailures, MaxTotalMs: r.MinTotalMs}
+	for i := range r.Schedules {
+		if r.schedules[r.Schedules[i].Name], err = schedules.CheckDeclared(&r.Schedules[i]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// DeclaredGroup returns the group of a DECLARE, for the check of rights.
+func (o *Request) DeclaredGroup() string { return o.Args.(*declareRequest).Group }
+
+func newDeclarations(ld *Leader) declarations {
+	return declarations{
+		Leader: ld, byKey: map[claimKey]*claim{}, bySession: map[uint64]*claim{}, byTopic: map[string][]*claim{},
+		byGroup: map[uint32]*claimants{},
+	}
+}
+
+// takeOver notes that the groups with sessions may have had further ones under the previous leader.
+func (dc *declarations) takeOver() {
+	dc.ledAtMs = dc.Lease.Now()
+	for _, id := range dc.State.Sessions.Groups() {
+		if g, _ := dc.State.Sessions.GroupByID(id); g.Live > 0 {
+			dc.noteUnknown(id, dc.ledAtMs+int64(g.Rules.SessionTimeoutMs))
+		}
+	}
+}
+
+// declare serves DECLARE. A worker declares before it registers, so that its session gets the declared timeout. That
+// declaration counts like one of a session that has just ended. Only then is a worker refused for a value.
+func (dc *declarations) declare(o *request.Request) {
+	r := o.Args.(*declareRequest)
+	if dc.Journal.Format() < codec.SourcesFormat {
+		o.Refuse(protocol.Unsupported, 0, "the cluster accepts declarations once all of its nodes are upgraded")
+		return
+	}
+	g, ok := dc.groupOf(o, r)
+	if !ok {
+		return
+	}
+	has := func(action uint8, of protocol.NamesOf, name string) bool {
+		return request.Right{Action: action, Of: of, Name: name}.HeldBy(o.User)
+	}
+	c := &claim{declareRequest: r, key: claimKey{
+		digest: r.digest, group: g.ID,
+		mayManageGroup:  has(protocol.MayManage, protocol.NamesOfGroups, r.Group),
+		mayManageTopic:  has(protocol.MayManage, protocol.NamesOfTopics, r.Topic),
+		mayConsumeTopic: has(protocol.MayConsume, protocol.NamesOfTopics, r.Topic),
+	}}
+	if r.rules.MayChange = c.key.mayManageGroup; !c.key.mayConsumeTopic { // its first pop is refused
+		r.Tasks, r.Tags, r.schedules = nil, nil, nil
+	}
+	if r.Session == 0 && (o.Refused(dc.checkLimits(o, &g, &r.rules.Stated)) || o.Refused(dc.prepareTopic(o, c))) {
+		return
+	}
+	if !dc.add(c, r.Session, dc.NowMs()+int64(g.Rules.SessionTimeoutMs)) {
+		o.Reply(&protocol.DeclareAnswer{Overrides: []protocol.Override{{
+			Subject: "all", Why: "the broker has no memory for further declarations",
+		}}})
+		return
+	}
+	dc.decideRules(o, g.ID)
+	dc.decideTopic(o, g.ID, r.Topic)
+	rules := dc.rulesOf(g.ID)
+	overrides := slices.Concat(rules.Overrides(&r.rules, r.Group), dc.overridesOfTasks(c))
+	o.Reply(&protocol.DeclareAnswer{Overrides: overrides[:min(len(overrides), protocol.MaxOverrides)]})
+}
+
+// groupOf returns the group of a declaration. It creates a missing one if the request allows that.
+func (dc *declarations) groupOf(o *request.Request, r *declareRequest) (g heartbeat.Group, ok bool) {
+	if _, exists := dc.State.Sessions.GroupNamed(r.Group); !exists && r.Create && r.Session == 0 {
+		rules := r.RulesOfNewGroup()
+		if !o.Require(request.Right{Action: protocol.MayManage, Of: protocol.NamesOfGroups, Name: r.Group}) ||
+			o.Refused(dc.admin.createGroup(r.Group, rules, 0, 0)) {
+			return g, false
+		}
+		dc.noteChange(o, actionlog.Entry{Action: "group create", Group: r.Group, Details: rules.Flags()})
+	}
+	if g, ok = dc.Group(o, r.Group); !ok || r.Session == 0 {
+		return g, ok
+	}
+	s, ok := dc.LiveSession(o, r.Session)
+	if ok && s.Group != g.ID {
+		o.Refuse(protocol.Invalid, 0, "the session does not belong to the group "+r.Group)
+		return g, false
+	}
+	return g, ok
+}
+
+// add counts c, or an equal claim, for a session. Without a session, it counts until untilMs. add returns false if there
+// is no memory for it.
+func (dc *declarations) add(c *claim, session uint64, untilMs int64) bool {
+	group := dc.claimantsOf(c.key.group)
+	if known := dc.byKey[c.key]; known != nil {
+		c = known
+	} else if dc.bytes+c.bytes > maxClaimBytes {
+		return false
+	} else {
+		dc.bytes += c.bytes
+		dc.byKey[c.key], group.claims = c, append(group.claims, c)
+		if len(c.Tasks) > 0 {
+			dc.byTopic[c.Topic] = append(dc.byTopic[c.Topic], c)
+		}
+	}
+	if c.isPast = false; session == 0 {
+		c.untilMs = max(c.untilMs, untilMs)
+		dc.decideAt(group, untilMs)
+		return true
+	}
+	dc.withdraw(session, untilMs)
+	dc.bySession[session] = c
+	c.numSessions++
+	group.numDeclared++
+	dc.decideAt(group, dc.NowMs()) // the session may have been the last that was unknown, to the claims on other topics
+	return true
+}
+
+// withdraw lets the claim of a session count until untilMs, and reports whether it had one.
+func (dc *declarations) withdraw(session uint64, untilMs int64) bool {
+	c := dc.bySession[session]
+	if c == nil {
+		return false
+	}
+	group := dc.byGroup[c.key.group]
+	delete(dc.bySession, session)
+	group.numDeclared--
+	c.numSessions--
+	c.untilMs = max(c.untilMs, untilMs)
+	dc.decideAt(group, c.untilMs)
+	return true
+}
+
+// sessionEnded must follow the record that ends s.
+func (dc *declarations) sessionEnded(s *heartbeat.Session, nowMs int64) {
+	if untilMs := nowMs + int64(s.TimeoutMs); !dc.withdraw(s.ID, untilMs) {
+		dc.noteUnknown(s.Group, untilMs)
+		dc.decideAt(dc.byGroup[s.Group], nowMs) // only a live session keeps tags from being added
+	}
+	if g, _ := dc.State.Sessions.GroupByID(s.Group); g.Live == 0 {
+		group := dc.byGroup[s.Group]
+		group.unknownUntilMs = 0
+		for _, c := range group.claims {
+			c.isPast = true
+		}
+	}
+}
+
+// noteUnknown notes that a worker whose declaration is not known counts for a group until untilMs.
+func (dc *declarations) noteUnknown(id uint32, untilMs int64) {
+	group := dc.claimantsOf(id)
+	group.unknownUntilMs, group.keepUntilMs = max(group.unknownUntilMs, untilMs), max(group.keepUntilMs, untilMs)
+	dc.decideAt(group, untilMs)
+}
+
+func (dc *declarations) claimantsOf(id uint32) *claimants {
+	group := dc.byGroup[id]
+	if group == nil {
+		g, _ := dc.State.Sessions.GroupByID(id)
+		group = &claimants{keepUntilMs: dc.ledAtMs + int64(g.Rules.SessionTimeoutMs), dueMs: math.MaxInt64}
+		dc.byGroup[id] = group
+		dc.decideAt(group, group.keepUntilMs)
+	}
+	return group
+}
+
+// hasUndeclared reports whether a live session of a group has no claim.
+func (dc *declarations) hasUndeclared(id uint32) bool {
+	g, _ := dc.State.Sessions.GroupByID(id)
+	group := dc.byGroup[id]
+	return group == nil || g.Live > group.numDeclared
+}
+
+// hasUnknown reports whether a session without a claim counts for a group that has claimants.
+func (dc *declarations) hasUnknown(id uint32) bool {
+	return dc.hasUndeclared(id) || dc.NowMs() < dc.byGroup[id].unknownUntilMs
+}
+
+// claimsOf returns the claims that decide the values of a group.
+func (dc *declarations) claimsOf(id uint32) []*claim {
+	if group := dc.byGroup[id]; group != nil {
+		return slices.DeleteFunc(slices.Clone(group.claims), func(c *claim) bool { return c.isPast })
+	}
+	return nil
+}
+
+func (dc *declarations) decideAt(group *claimants, ms int64) {
+	group.dueMs, dc.nextDueMs = min(group.dueMs, ms), min(dc.nextDueMs, ms)
+}
+
+// tick decides the groups that are due, and reports whether more of them are.
+func (dc *declarations) tick(nowMs int64) (more bool) {
+	if nowMs < dc.nextDueMs {
+		return false
+	}
+	dc.nextDueMs = math.MaxInt64
+	full := dc.EntriesHandled + node.EntriesPerHold
+	for id, group := range dc.byGroup {
+		if group.dueMs <= nowMs && dc.EntriesHandled < full {
+			dc.decideAll(id, group, nowMs)
+		}
+		dc.nextDueMs = min(dc.nextDueMs, group.dueMs)
+	}
+	return dc.nextDueMs <= nowMs
+}
+
+// decideAll forgets the claims of a group that no longer count, and decides all that they were about.
+func (dc *declarations) decideAll(id uint32, group *claimants, nowMs int64) {
+	dc.EntriesHandled += 1 + len(group.claims)
+	var topics []string
+	times := []int64{group.unknownUntilMs, group.keepUntilMs}
+	for _, c := range slices.Clone(group.claims) {
+		if topics = append(topics, c.Topic); c.numSessions > 0 {
+			continue
+		}
+		if times = append(times, c.untilMs); c.untilMs <= nowMs {
+			dc.forget(group, c)
+		}
+	}
+	group.dueMs = math.MaxInt64
+	for _, ms := range times {
+		if ms > nowMs {
+			dc.decideAt(group, ms)
+		}
+	}
+	dc.decideRules(nil, id)
+	for _, topic := range slices.Compact(slices.Sorted(slices.Values(topics))) {
+		dc.decideTopic(nil, id, topic)
+	}
+	if len(group.claims) == 0 && group.dueMs == math.MaxInt64 {
+		delete(dc.byGroup, id)
+	}
+}
+
+func (dc *declarations) forget(group *claimants, c *claim) {
+	isIt := func(other *claim) bool { return other == c }
+	group.claims = slices.DeleteFunc(group.claims, isIt)
+	if dc.byTopic[c.Topic] = slices.DeleteFunc(dc.byTopic[c.Topic], isIt); len(dc.byTopic[c.Topic]) == 0 {
+		delete(dc.byTopic, c.Topic)
+	}
+	delete(dc.byKey, c.key)
+	dc.bytes -= c.bytes
+}
+
+// groupDeleted forgets a group, which has no sessions.
+func (dc *declarations) groupDeleted(id uint32) {
+	if group := dc.byGroup[id]; group != nil {
+		for _, c := range slices.Clone(group.claims) {
+			dc.forget(group, c)
+		}
+		delete(dc.byGroup, id)
+	}
+}
+
+// write appends a decision about a group's claims. If there is no room, the group is decided again later. A worker must
+// start even then, because its acks can free the disk.
+func (dc *declarations) write(id uint32, bytes int, write func()) bool {
+	need := node.NewState(bytes)
+	need.Extra = true
+	ok := dc.TryWrite(need, func(*journal.Tx) { write() })
+	if !ok {
+		dc.decideAt(dc.claimantsOf(id), dc.NowMs()+redecideAfterMs)
+	}
+	return ok
+}
+
+// noteChange records a change that follows from declarations in the action log. o is the request that has led to it, or nil.
+func (dc *declarations) noteChange(o *request.Request, change actionlog.Entry) {
+	x := &actionlog.Entry{Action: change.Action, Client: "the broker"}
+	if o != nil {
+		x = o.Client.NewAction(change.Action)
+	}
+	x.Group, x.Topic, x.Details = change.Group, change.Topic, strings.TrimSpace(change.Details+" (declared by workers)")
+	dc.noteLater(x)
+}

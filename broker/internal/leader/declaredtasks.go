@@ -1,0 +1,263 @@
+package leader
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/leasemq/leasemq/broker/internal/declared"
+	"github.com/leasemq/leasemq/broker/internal/leader/schedules"
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state"
+	"github.com/leasemq/leasemq/internal/storage/actionlog"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// This file applies declarations to the unique rules and the schedules of tasks. Both belong to a topic, so the claims of all
+// of its groups count.
+
+// taskClaims is what the claims on a topic say about one task.
+type taskClaims struct {
+	rules     []declared.Claim[protocol.UniqueRule]
+	schedules []declared.Claim[*schedules.Declared]
+	// hasRule and hasSchedule also count past claims.
+	hasRule, hasSchedule bool
+	// mayRemove says that a session that may manage the topic declares the task.
+	mayRemove bool
+}
+
+// topicClaims is one decision about the tasks of a topic.
+type topicClaims struct {
+	*declarations
+	request    *request.Request // that has led to the decision, or nil
+	name       string
+	id         uint32
+	group      uint32 // is decided again if the log has no room
+	hasUnknown bool
+	keepsAll   bool // nothing may be removed yet
+}
+
+func (dc *declarations) decideTasks(o *request.Request, topic string) {
+	slot, exists := dc.State.Topics.Named(topic)
+	claims := dc.byTopic[topic]
+	if !exists || len(claims) == 0 {
+		return
+	}
+	t := topicClaims{declarations: dc, request: o, name: topic, id: dc.State.Topics.At(slot).ID, group: claims[0].key.group}
+	tasks := map[string]*taskClaims{}
+	for _, c := range claims {
+		t.hasUnknown = t.hasUnknown || dc.hasUnknown(c.key.group)
+		t.keepsAll = t.keepsAll || t.hasUnknown || dc.NowMs() < dc.byGroup[c.key.group].keepUntilMs
+		for _, rule := range c.Tasks {
+			if tasks[rule.Tag] == nil {
+				tasks[rule.Tag] = new(taskClaims)
+			}
+			tasks[rule.Tag].add(c, rule)
+		}
+		dc.EntriesHandled += len(c.Tasks) / node.LooksPerEntry
+	}
+	stored := dc.schedules.OfTasks(t.id, topic)
+	for _, name := range slices.Sorted(maps.Keys(tasks)) {
+		t.decideUniqueRule(name, tasks[name])
+		t.decideSchedule(name, tasks[name], stored(name))
+	}
+}
+
+func (x *taskClaims) add(c *claim, rule protocol.UniqueRule) {
+	schedule := c.schedules[rule.Tag]
+	x.hasRule, x.hasSchedule = x.hasRule || rule.Declared, x.hasSchedule || schedule != nil
+	if c.isPast {
+		return
+	}
+	x.mayRemove = x.mayRemove || c.key.mayManageTopic && c.numSessions > 0
+	if rule.Declared {
+		x.rules = append(x.rules, declared.Claim[protocol.UniqueRule]{Value: rule, MayChange: c.key.mayManageTopic})
+	}
+	if schedule != nil {
+		x.schedules = append(x.schedules, declared.Claim[*schedules.Declared]{Value: schedule, MayChange: c.key.mayManageTopic})
+	}
+}
+
+func (t *topicClaims) decideUniqueRule(task string, x *taskClaims) {
+	topics := t.State.Topics
+	current, exists := topics.StoredUniqueRule(t.id, task)
+	rec, text := codec.UniqueRule{Topic: t.id, Tag: []byte(task), Removed: true}, "removed"
+	switch {
+	case exists && !current.Declared: // the operator's
+		return
+	case x.hasRule:
+		safer := declared.SaferUniqueRule(cmp.Or(topics.UniqueRuleOf(topics.At(topics.SlotOf(t.id)), 0).ForMs, protocol.DefaultUniqueKeyMs))
+		next, ok := declared.ChooseOrCreate(current, exists, x.rules, t.hasUnknown, safer)
+		if !ok || !exists && t.sender.AdmitUniqueRules(t.id, t.name, 1) != nil {
+			return
+		}
+		rec, text = codec.UniqueRule{Topic: t.id, Tag: rec.Tag, Declared: true, Until: uint8(next.Until), ForMs: next.ForMs}, next.String()
+	case !exists || t.keepsAll || !x.mayRemove:
+		return
+	}
+	t.write(t.group, node.SmallRecordBytes, func() {
+		t.Tx.Append(&rec)
+		t.noteChange(t.request, actionlog.Entry{Action: "topic unique", Topic: t.name, Details: fmt.Sprintf("%q: %s", task, text)})
+	})
+}
+
+func (t *topicClaims) decideSchedule(task string, x *taskClaims, stored *state.Schedule) {
+	switch {
+	case stored != nil && !schedules.IsDeclared(stored): // the operator's
+	case x.hasSchedule:
+		var claims []declared.Claim[schedules.Value]
+		for _, c := range x.schedules {
+			if t.schedules.CheckPriority(c.Value.Put, t.name) == nil {
+				claims = append(claims, declared.Claim[schedules.Value]{Value: c.Value.ValueBeside(stored), MayChange: c.MayChange})
+			}
+		}
+		next, ok := declared.ChooseOrCreate(schedules.ValueOf(stored), stored != nil, claims, t.hasUnknown, declared.NeitherSafer)
+		if !ok {
+			return
+		}
+		if rec, ok := t.schedules.RecordOfTask(task, t.id, stored, next); ok {
+			t.write(t.group, schedules.PutLogBytes, func() {
+				t.schedules.Append(rec)
+				t.noteChange(t.request, actionlog.Entry{Action: "schedule put", Topic: t.name, Details: string(rec.Name) + " " + next.Flags()})
+			})
+		}
+	case stored != nil && !stored.Paused && x.mayRemove && !t.keepsAll: // a paused one stays, so that a rollback finds it paused
+		t.write(t.group, node.SmallRecordBytes, func() {
+			t.schedules.Drop(stored)
+			t.noteChange(t.request, actionlog.Entry{Action: "schedule delete", Topic: t.name, Details: string(stored.Name)})
+		})
+	}
+}
+
+// prepareTopic creates the missing topic of a starting worker whose tasks have unique rules or schedules. It refuses the worker
+// if one of its tasks would run with another unique rule because of its user's rights, or if a schedule cannot be sent.
+func (dc *declarations) prepareTopic(o *request.Request, c *claim) error {
+	rules := slices.DeleteFunc(slices.Clone(c.Tasks), func(r protocol.UniqueRule) bool { return !r.Declared })
+	slot, exists := dc.State.Topics.Named(c.Topic)
+	switch {
+	case len(rules)+len(c.schedules) == 0:
+		return nil
+	case c.key.mayManageTopic && !exists:
+		o.Create = c.Create
+		dc.admin.topicForMessages(o, c.Topic, c.Priorities) // after a refusal, the first pop creates the topic or says why not
+		return nil
+	case c.key.mayManageTopic:
+		for _, s := range c.Schedules {
+			if d := c.schedules[s.Name]; d != nil && dc.schedules.CheckPriority(d.Put, c.Topic) != nil {
+				return dc.schedules.CheckPriority(d.Put, c.Topic)
+			}
+		}
+		return nil
+	}
+	var commands []string
+	for _, r := range rules {
+		if !exists || !dc.isOverridden(slot, r) && !dc.hasUniqueRule(slot, r) {
+			commands = append(commands, uniqueCommand(c.Topic, r))
+		}
+	}
+	if len(commands) == 0 {
+		return nil
+	}
+	right := request.Right{Action: protocol.MayManage, Of: protocol.NamesOfTopics, Name: c.Topic}
+	return request.Refusal(protocol.NotAllowed, 0, fmt.Sprintf("cannot store the tasks' rules for unique keys: %s; grant that right, "+
+		"or have an operator run: %s", right.LackedBy(o.User), strings.Join(commands, " && ")))
+}
+
+// isOverridden reports whether an operator has set the unique rule of a task.
+func (dc *declarations) isOverridden(topicSlot uint32, r protocol.UniqueRule) bool {
+	stored, ok := dc.State.Topics.StoredUniqueRule(dc.State.Topics.At(topicSlot).ID, r.Tag)
+	return ok && !stored.Declared
+}
+
+// hasUniqueRule reports whether the rule that applies to a task does what r says.
+func (dc *declarations) hasUniqueRule(topicSlot uint32, r protocol.UniqueRule) bool {
+	topics := dc.State.Topics
+	got, ok := topics.StoredUniqueRule(topics.At(topicSlot).ID, r.Tag)
+	if !ok {
+		got = topics.UniqueRuleOf(topics.At(topicSlot), 0)
+	}
+	return got.Until == r.Until && (got.ForMs == r.ForMs || !ok && r.ForMs == 0)
+}
+
+func uniqueCommand(topic string, r protocol.UniqueRule) string {
+	command := fmt.Sprintf("leasemq topic unique %s --tag %s --unique-until %s", topic, shellWord(r.Tag), r.Until)
+	if r.ForMs != 0 {
+		command += " --unique-for " + protocol.TextOfMs(uint64(r.ForMs))
+	}
+	return command
+}
+
+func shellWord(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
+
+// overridesOfTasks returns the unique rules and schedules of a claim that do not apply.
+func (dc *declarations) overridesOfTasks(c *claim) (list []protocol.Override) {
+	slot, exists := dc.State.Topics.Named(c.Topic)
+	whyNot := declared.WhyOthers + "; or the broker has no room for it"
+	if !c.key.mayManageTopic {
+		whyNot = "the worker's user may not manage the topic"
+	}
+	if !exists {
+		for _, task := range slices.Sorted(maps.Keys(c.schedules)) {
+			list = append(list, protocol.Override{Subject: "schedule " + task, Declared: c.schedules[task].ValueBeside(nil).Flags(), Value: "none", Why: whyNot})
+		}
+		return list
+	}
+	topic := dc.State.Topics.At(slot)
+	stored := dc.schedules.OfTasks(topic.ID, c.Topic)
+	for _, r := range c.Tasks {
+		if r.Declared && !dc.hasUniqueRule(slot, r) {
+			x := protocol.Override{
+				Subject: "unique rule of " + r.Tag, Declared: r.String(), Why: whyNot,
+				Value: dc.State.Topics.UniqueRuleOf(topic, codec.TagHash(r.Tag)).String(),
+			}
+			if dc.isOverridden(slot, r) {
+				x.Why = fmt.Sprintf("an operator has set the rule; to undo that, run leasemq topic unique %s --tag %s --hand-back", c.Topic, shellWord(r.Tag))
+			}
+			list = append(list, x)
+		}
+		if d := c.schedules[r.Tag]; d != nil {
+			list = append(list, dc.schedules.Overrides(d, stored(r.Tag), whyNot)...)
+		}
+	}
+	return list
+}
+
+// afterWrite follows a request that has changed the unique rules or schedules of a topic. If a worker of version 0.11 has sent
+// it, that worker counts from now on, although it has no session yet.
+func (dc *declarations) afterWrite(o *request.Request, topic string, byWorker bool) {
+	if o.Status != protocol.OK {
+		return
+	}
+	for _, c := range dc.byTopic[topic] {
+		if g, _ := dc.State.Sessions.GroupByID(c.key.group); byWorker {
+			dc.noteUnknown(g.ID, dc.NowMs()+int64(g.Rules.SessionTimeoutMs))
+		}
+	}
+	dc.decideTasks(o, topic)
+}
+
+func (dc *declarations) putUniqueRules(o *request.Request, r *protocol.PutUniqueRulesRequest) {
+	dc.sender.PutUniqueRules(o, r)
+	dc.afterWrite(o, r.Topic, slices.ContainsFunc(r.Rules, func(x protocol.UniqueRule) bool { return x.Declared }))
+}
+
+func (dc *declarations) putSchedule(o *request.Request) {
+	dc.schedules.DecidePut(o)
+	put := o.Args.(*schedules.Put)
+	dc.afterWrite(o, put.Topic, codec.Program(put.Message) != "")
+}
+
+func (dc *declarations) deleteSchedule(o *request.Request, r *protocol.NameRequest) {
+	topic := dc.schedules.TopicOfNamed(r.Name)
+	dc.schedules.Delete(o, r)
+	dc.afterWrite(o, topic, false)
+}
+
+func (dc *declarations) changeSchedule(o *request.Request, r *protocol.ChangeScheduleRequest) {
+	dc.schedules.Change(o, r)
+	dc.afterWrite(o, dc.schedules.TopicOfNamed(r.Name), false) // a resumed schedule may no longer be declared
+}

@@ -1,0 +1,88 @@
+package main
+
+import (
+	"context"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/task"
+)
+
+// deployTask runs a worker with the task "report" of the topic "tasks" until stop is called.
+func deployTask(t *testing.T, b *simulatedBroker, options ...task.Option) (stop func()) {
+	var mux task.Mux
+	task.Handle(&mux, task.New[task.None]("report", options...), func(context.Context, task.None) error { return nil })
+	ctx, cancel := context.WithCancel(t.Context())
+	c, ended := dial(t, b), make(chan error)
+	go func() { ended <- mux.Work(ctx, c) }()
+	time.Sleep(time.Minute)
+	return func() {
+		cancel()
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+func wantMatch(t *testing.T, text, pattern string) {
+	t.Helper()
+	if !regexp.MustCompile("(?m)" + pattern).MatchString(text) {
+		t.Errorf("nothing matches %q in\n%s", pattern, text)
+	}
+}
+
+func TestAScheduleMovesFromTheCodeIntoTheDefinitions(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		deployTask(t, b, task.Every(time.Hour), task.Retries(30))()
+		file := exported(t, b)
+		wantMatch(t, applied(t, b, file).stdout, `\Aupdated schedule report\n  source: workers -> operator\n\z`)
+		defer deployTask(t, b, task.Retries(40))()
+		wantMatch(t, at(t, b, "", "schedule", "list").stdout, `^report .* operator$`)
+		wantMatch(t, at(t, b, "", "group", "show", "tasks").stdout, `session losses +41, 5, 3$`)
+
+		at(t, b, "", "schedule", "put", "report", "--hand-back")
+		if list := at(t, b, "", "schedule", "list").stdout; strings.Contains(list, "report") {
+			t.Errorf("no worker declares the schedule, but it stays:\n%s", list)
+		}
+	})
+}
+
+func TestCommandsShowTheSourcesAndHandSettingsBack(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		at(t, b, "", "group", "create", "tasks", "--max-failures", "2", "--ordered")
+		defer deployTask(t, b, task.Retries(30), task.UniqueUntil(client.UniqueUntilEnded))()
+		at(t, b, "", "topic", "unique", "tasks", "--tag", "report", "--unique-for", "1h")
+		shown := func() string {
+			return at(t, b, "", "group", "show", "tasks").stdout + at(t, b, "", "topic", "show", "tasks").stdout
+		}
+		wantMatch(t, shown(), `^set by an operator +max-failures, ordered$`)
+		wantMatch(t, shown(), `^from the workers' profile +max-renewals, max-total, `)
+		wantMatch(t, shown(), `"report" +1h \(operator\)$`)
+
+		at(t, b, "", "group", "update", "tasks", "--hand-back", "max-failures")
+		at(t, b, "", "topic", "unique", "tasks", "--tag", "report", "--hand-back")
+		wantMatch(t, shown(), `^declared by workers +max-failures$`)
+		wantMatch(t, shown(), `"report" +until ended \(workers\)$`)
+		wantMatch(t, at(t, b, "", "actions").stdout, `--max-failures 31 \(declared by workers\)`)
+	})
+}
+
+func TestExportKeepsTheValuesOfAProfileFromBecomingTheOperators(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b, other := newBroker(t), newBroker(t)
+		at(t, b, "", "group", "create", "g", "--profile", "events", "--max-failures", "3")
+		file := exported(t, b)
+		wantMatch(t, file, `^  g:\n    profile: events\n    max-failures: 3\n\z`)
+		applied(t, other, file)
+		got, _, _ := strings.Cut(at(t, other, "", "group", "show", "g").stdout, "idle")
+		want, _, _ := strings.Cut(at(t, b, "", "group", "show", "g").stdout, "idle")
+		if got != want {
+			t.Errorf("the copy shows\n%s\nand the original\n%s", got, want)
+		}
+	})
+}

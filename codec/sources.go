@@ -1,0 +1,56 @@
+package codec
+
+// SourcesFormat is the first format version that records who has set a rule.
+const SourcesFormat = 15
+
+// TypeSources replaces what is known about the origin of a group's rules, or of its filter on a topic.
+const TypeSources Type = 135
+
+// RowSources is a Sources with entries. It follows the rows of the topics and groups.
+const RowSources RowKind = 135
+
+// Sources says who has set the rules of a group. With a topic, it has one entry if an operator has set the group's filter
+// on that topic, and none otherwise.
+type Sources struct {
+	Group   uint32
+	Topic   uint32
+	Entries []SourceEntry
+}
+
+// SourceEntry is one fact about a rule.
+type SourceEntry struct {
+	Number uint8 // of the rule; 0 for a filter
+	Kind   uint8 // a protocol.Source, SourceStatedValue or SourceOverriddenValue
+	Value  uint64
+}
+
+// The kinds of entries that remember a value of a limit or an order.
+const (
+	SourceStatedValue     = 128 // workers state it, or were the last to do so
+	SourceOverriddenValue = 129 // workers stated it when an operator set the rule
+)
+
+// SourceEntryBytes is the size of an encoded SourceEntry.
+const SourceEntryBytes = 10
+
+// Type returns TypeSources.
+func (*Sources) Type() Type { return TypeSources }
+
+// Append appends the payload to dst.
+func (r *Sources) Append(dst []byte) []byte {
+	dst = le.AppendUint32(le.AppendUint32(le.AppendUint32(dst, r.Group), r.Topic), uint32(len(r.Entries)))
+	for _, x := range r.Entries {
+		dst = le.AppendUint64(append(dst, x.Number, x.Kind), x.Value)
+	}
+	return dst
+}
+
+// Decode reads a payload. It fails if the payload has the wrong length.
+func (r *Sources) Decode(b []byte) error {
+	f := fields{b: b}
+	r.Group, r.Topic, r.Entries = f.u32(), f.u32(), r.Entries[:0]
+	for range f.count(SourceEntryBytes) {
+		r.Entries = append(r.Entries, SourceEntry{f.u8(), f.u8(), f.u64()})
+	}
+	return f.end()
+}

@@ -1,0 +1,56 @@
+package plumbing
+
+import (
+	"context"
+	"errors"
+
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// PutRules creates a group with the rules all, or changes those rules. The rules in named become the operator's. The others
+// come from a profile, and stay until a worker states another value.
+func PutRules(ctx context.Context, c *client.Client, create bool, group string, named, all protocol.GroupRules) error {
+	return clienthook.Of(c).PutRules(ctx, create, group, named, all)
+}
+
+// HandBack lets workers decide a setting again that an operator has set.
+func HandBack(ctx context.Context, c *client.Client, r protocol.HandBackRequest) error {
+	return clienthook.Of(c).Call(ctx, protocol.OpHandBack, r.Validate(), &r, nil)
+}
+
+// Sources says where each rule of a group comes from, by the rule's number. It lacks the rules that workers never change.
+type Sources map[uint8]protocol.Source
+
+// Text returns the source of a rule as a word, or an empty string if it has none.
+func (s Sources) Text(x *protocol.Rule) string {
+	if source, ok := s[x.Number]; ok {
+		return source.String()
+	}
+	return ""
+}
+
+// GroupSources returns the sources of a group's rules. They are nil while the broker, or one of its nodes, has version 0.11.
+func GroupSources(ctx context.Context, c *client.Client, group string) (Sources, error) {
+	var a protocol.ShowSourcesAnswer
+	switch err := clienthook.Of(c).Call(ctx, protocol.OpShowSources, protocol.CheckName("group", group), &protocol.NameRequest{Name: group}, &a); {
+	case errors.Is(err, client.ErrUnsupported):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	}
+	sources := Sources{}
+	for _, x := range a.Rules {
+		sources[x.Number] = x.Source
+	}
+	return sources, nil
+}
+
+// SourceOf returns the source of a unique rule or a schedule, which workers have declared or an operator has set.
+func SourceOf(declared bool) string {
+	if declared {
+		return protocol.SourceWorkers.String()
+	}
+	return protocol.SourceOperator.String()
+}
