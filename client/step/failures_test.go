@@ -41,6 +41,16 @@ func TestTheFirstRunAndItsReplaysGetTheSameFailure(t *testing.T) {
 	})
 }
 
+func TestTheStepsOfAJobShowAFailuresOwnText(t *testing.T) {
+	inBothWorlds(t, func(w *world) {
+		job := w.start(func(ctx context.Context) (string, error) { declined(ctx, "charge"); return "", nil })
+		w.wantResult(job, "")
+		if steps, err := job.Steps(w.ctx); err != nil || len(steps) != 1 || string(steps[0].Value) != "declined" {
+			w.Errorf("the steps are %+v, with the error %v", steps, err)
+		}
+	})
+}
+
 func TestAStepHas25TriesIfNothingLimitsThem(t *testing.T) {
 	tries, lastTries := 0, 0
 	h := step.Handler(func(ctx context.Context, d *client.Delivery) error {

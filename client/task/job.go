@@ -10,6 +10,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/internal/taskjson"
+	"github.com/leasemq/leasemq/internal/work/attempt"
 )
 
 // ErrNoResult means that a job is done, but has no result. The result has expired, or the worker has stored none.
@@ -159,6 +160,9 @@ func (j *Job[R]) Steps(ctx context.Context) ([]client.Step, error) {
 	list, err := j.sender.StepsOfJob(ctx, j.refInGroup())
 	if err != nil {
 		return nil, j.task.wrap(err)
+	}
+	for i := range list.Steps {
+		attempt.RemoveMark(&list.Steps[i])
 	}
 	return list.Steps, nil
 }

@@ -20,6 +20,13 @@ func mayBePlain(s *client.Step) bool {
 	return s.Kind == client.StepRun && s.State == client.StepClosed && !bytes.HasSuffix(s.Value, []byte(finalMark))
 }
 
+// RemoveMark removes the mark of a last try from a saved failure, for an application that reads its job's steps.
+func RemoveMark(s *client.Step) {
+	if text, isMarked := bytes.CutSuffix(s.Value, []byte(finalMark)); isMarked && s.Kind == client.StepRun && s.State == client.StepClosed {
+		s.Value, s.ValueBytes = text, len(text)
+	}
+}
+
 // hasUnreachedReaction reports whether a step that was stored after such a failure has not been replayed. It may be the
 // compensation for a branch that was cancelled. The caller holds a.mu.
 func (a *Attempt) hasUnreachedReaction() bool {
