@@ -71,7 +71,7 @@ func TestAdminCalls(t *testing.T) {
 		})
 		call(protocol.OpShowGroup, &name, &protocol.ShowGroupAnswer{Name: "g", Version: 3, Rules: protocol.GroupRules{BackOff: protocol.BackOffFixed, HoldMs: 7}}, func() error {
 			info, err := c.ShowGroup(ctx, "g")
-			if info.Version != 3 || info.Rules != (GroupRules{BackOff: BackOffFixed, HoldMs: 7}) {
+			if info.Version != 3 || info.Rules.BackOff != BackOffFixed || info.Rules.HoldMs != 7 || info.Rules.RatePerMs != protocol.DefaultRatePerMs {
 				t.Errorf("got %+v", info)
 			}
 			return err
