@@ -244,6 +244,8 @@ class OtherRow(NamedTuple):
         (dict[str, Iterable[date]], {"a": [NOW.date()]}),
         (str | Iterable[Entry], "hello"),
         (str | Iterable[Entry], [{"data": 1}]),
+        (list[str] | Iterable[int] | Iterable[Iterable[int]], ["text"]),
+        (Iterable[Iterable[int]] | Iterable[str], ["1"]),
         (Iterable[Chat], [{"content": "hello"}, {"content": [{"data": 1}]}]),
         (Prompt, Prompt(content="hello")),
         (Iterable[str] | str, "ab"),

@@ -112,8 +112,11 @@ def with_lists_in_unions(schemas: Schemas) -> Any:
 
     pydantic takes a str, a dict or a model for an Iterable without looking at its items.
     """
-    members = schemas.alternatives(part for part in schemas.parts if part["type"] == "union")
-    iterables = {id(member) for member in members if member["type"] == "generator"}
+    seen: dict[int, Schema] = {}
+    nested = [part for part in schemas.parts if part["type"] == "union"]
+    while members := schemas.alternatives(nested, seen):  # Iterable[Iterable[int]] would take a list of strings
+        nested = [items for member in members if isinstance(items := member.get("items_schema"), dict)]
+    iterables = {key for key, part in seen.items() if part["type"] == "generator"}
 
     def change(old: Schema, new: dict[str, Any]) -> Schema:
         if id(old) not in iterables:
