@@ -129,6 +129,20 @@ func TestNoStepFollowsOneThatTheJobHasCancelled(t *testing.T) {
 	}
 }
 
+func TestAStepWhoseFunctionCancelsItsOwnContextAndSucceedsIsFollowedByOthers(t *testing.T) {
+	inBothWorlds(t, func(w *world) {
+		w.wantResult(w.start(func(ctx context.Context) (string, error) {
+			uploading, stopReports := context.WithCancel(ctx)
+			defer stopReports()
+			if err := step.Do(uploading, "upload", func(context.Context) error { stopReports(); return nil }); err != nil {
+				return "", err
+			}
+			return "published", errorOf(w.run(ctx, "publish"))
+		}), "published")
+		w.wantCount("publish", 1)
+	})
+}
+
 func TestACompensationIsRefusedIfAnErrgroupHasCutABookingShort(t *testing.T) {
 	inBothWorlds(t, func(w *world) {
 		w.wantDead(w.start(func(ctx context.Context) (string, error) {
@@ -240,6 +254,32 @@ func TestABranchThat011HasCancelledDoesNotGoOnAfterItsCompensation(t *testing.T)
 		}, task.StepRetries(1)), "0.11 may have cancelled its branch")
 		w.wantCount("ship", 0)
 	})
+}
+
+func TestAFailureOf011ThatTheJobHasGotPastStopsNoLaterErrgroup(t *testing.T) {
+	for _, failsInGoroutine := range []bool{false, true} {
+		inBothWorlds(t, func(w *world) {
+			w.wantResult(w.startTask(func(ctx context.Context) (string, error) {
+				if w.count("attempt") == 1 {
+					return "", w.suspendAsIn011(ctx)
+				}
+				if failsInGoroutine {
+					var g errgroup.Group
+					g.Go(func() error { return errorOf(declined(ctx, "charge")) })
+					g.Wait()
+					w.run(ctx, "fallback")
+				} else {
+					declined(ctx, "charge")
+				}
+				g, branch := errgroup.WithContext(ctx)
+				g.Go(func() error { return errorOf(w.run(branch, "notify")) })
+				g.Go(func() error { time.Sleep(time.Second); return errorOf(w.run(branch, "release")) })
+				return "released", g.Wait()
+			}, task.StepRetries(1)), "released")
+			w.wantCount("notify", 1)
+			w.wantCount("release", 1)
+		})
+	}
 }
 
 func TestOutsideAJobAFunctionFailsAsOnItsLastTry(t *testing.T) {

@@ -107,7 +107,8 @@ func markedCaller() string {
 // a particular error, inspect it inside f, and return a value or a client.ErrReject.
 //
 // The deadline of ctx counts as a time-out of the try. A panic fails the job's attempt as usual. If the job's own code cancels
-// ctx while f runs, Run returns what f returns, and any further new step rejects the job.
+// ctx while f runs, Run returns what f returns. Any further new step then rejects the job, unless f has succeeded in the
+// handler's own goroutine.
 //
 // Errors: a *FailedError after the last try or a client.ErrReject, which is the same in every replay. It does not wrap the
 // error of f.

@@ -29,6 +29,9 @@ func (b *Branch) BeginCall(ctx context.Context, name string, inGoroutine bool) (
 	for _, f := range b.failures.unhandled {
 		f.seen = f.seen || f.raisedIn != nil && b.isWithin(f.raisedIn.owner())
 	}
+	if !inGoroutine {
+		b.failures.passRaised()
+	}
 	c.setBusy(true)
 	mustLoad := !b.loaded && !b.isOver()
 	b.mu.Unlock()
@@ -124,7 +127,9 @@ func (c *Call) RunFunction(retries *int, f func(context.Context)) (wasCancelled 
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.noteCancellation()
+		if c.inGoroutine { // otherwise the job's function gets the value, as it will in a replay
+			c.noteCancellation()
+		}
 		delete(c.functions, c)
 	}()
 	f(ctx)
@@ -206,6 +211,8 @@ func (c *Call) Raise(err error) error {
 	f.err, f.raisedIn, f.numEarlierCalls = err, c.Branch, len(c.calls)
 	if c.inGoroutine {
 		c.failedInGoroutines = append(c.failedInGoroutines, c)
+	} else {
+		c.failures.passRaised()
 	}
 	return err
 }

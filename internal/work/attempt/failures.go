@@ -66,6 +66,7 @@ type failures struct {
 	hasSavedRun bool            // the failure of a function is stored
 	mayBePlain  bool            // the function mayBePlain accepts one of those
 	afterPlain  []string        // the steps that were stored after it, and have not failed
+	plainAhead  []string        // the failures that it accepts, until passRaised removes them
 	answered    map[string]bool // the signals whose latest wait has got one
 }
 
@@ -92,7 +93,9 @@ func (fs *failures) noteStored(steps []client.Step) {
 		if fs.mayBePlain && !hasFailed[s.Name] {
 			fs.afterPlain = append(fs.afterPlain, s.Name)
 		}
-		fs.mayBePlain = fs.mayBePlain || mayBePlain(s)
+		if mayBePlain(s) {
+			fs.mayBePlain, fs.plainAhead = true, append(fs.plainAhead, s.Name)
+		}
 		followsFailure = followsFailure || hasFailed[s.Name]
 		if s.State == client.StepOpen {
 			continue

@@ -27,10 +27,16 @@ func RemoveMark(s *client.Step) {
 	}
 }
 
-// hasUnreachedReaction reports whether a step that was stored after such a failure has not been replayed. It may be the
-// compensation for a branch that was cancelled. The caller holds a.mu.
+// hasUnreachedReaction reports whether such a failure can still cancel a goroutine, and a step that was stored after it has not
+// been replayed. That step may be the compensation for the goroutine. The caller holds a.mu.
 func (a *Attempt) hasUnreachedReaction() bool {
-	return slices.ContainsFunc(a.failures.afterPlain, func(name string) bool { return a.saved[name] != nil })
+	isUnreached := func(name string) bool { return a.saved[name] != nil }
+	return len(a.failures.plainAhead) > 0 && slices.ContainsFunc(a.failures.afterPlain, isUnreached)
+}
+
+// passRaised notes that the handler's own goroutine has got past the failures that have been raised.
+func (fs *failures) passRaised() {
+	fs.plainAhead = slices.DeleteFunc(fs.plainAhead, func(name string) bool { return fs.find(name).raisedIn != nil })
 }
 
 // savePlainFailures saves the failures of plain steps, because a step follows them. If that step is not new, an earlier attempt
