@@ -70,3 +70,27 @@ func TestARefusalKeepsItsDetailsIfExtraBytesFollow(t *testing.T) {
 		t.Errorf("the refusal is %+v", *got)
 	}
 }
+
+func TestABrokerOfVersion1GetsAKeyRatePerSecondWithoutItsPeriod(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		b.hello.Version = 1
+		c, p := b.client(Options{})
+		update := func(per time.Duration) error {
+			return c.UpdateGroupWith(t.Context(), "g", GroupOptions{MaxKeyRate: 5, KeyRatePer: per})
+		}
+		wait := going(func() error { return update(time.Second) })
+		var got protocol.GroupRequest
+		p.answer(p.expect(protocol.OpUpdateGroup, &got), protocol.OK, nil)
+		ok(t, wait())
+		if want := (protocol.GroupRules{MaxKeyRate: 5}); got.Rules != want {
+			t.Errorf("the broker has got %+v, want %+v", got.Rules, want)
+		}
+
+		err := update(time.Minute)
+		wantErr(t, err, ErrUnsupported)
+		if err == nil || !strings.Contains(err.Error(), upgradeAdvice) {
+			t.Errorf("a rate per minute has ended with: %v", err)
+		}
+		p.quiet()
+	})
+}
