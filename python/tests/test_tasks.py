@@ -313,7 +313,7 @@ def test_a_script_gives_a_task_the_name_that_a_worker_does(tmp_path, command):
     (tmp_path / "shop/mail.py").write_text(
         "from shop import app\n@app.task\ndef welcome(): pass\nimport shop.mail\nprint(welcome.name)"
     )
-    env = os.environ | {"PYTHONPATH": str(tmp_path)}
+    env = os.environ | {"PYTHONPATH": os.pathsep.join([str(tmp_path), *sys.path])}
     output = subprocess.check_output([sys.executable, *command], cwd=tmp_path, env=env, text=True, timeout=PATIENCE)
     assert set(output.split()) == {"shop.mail.welcome"}
 
