@@ -292,6 +292,9 @@ func (c *child) handle(ctx context.Context, l *lease) error {
 			if outcome == nil || outcome == client.ErrDuplicate {
 				c.runner.attachResult(l, line)
 			}
+			if l.steps != nil {
+				l.steps.yields = line.Type == "postpone" && line.delay() == 0
+			}
 			if line.IgnoreRetries {
 				d.LimitRetries(math.MaxInt)
 			}

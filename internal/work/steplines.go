@@ -38,7 +38,9 @@ type stepLine struct {
 
 	Save []string `json:"save"` // see saves_handled in the job line
 
-	InBranch bool `json:"in_branch"` // belongs to the feature step_parallel
+	// These fields belong to the feature step_parallel.
+	InBranch      bool `json:"in_branch"`
+	WithLastError bool `json:"with_last_error"`
 
 	report *report // has the fields that other types of lines have too
 
@@ -91,9 +93,10 @@ type stepReply struct {
 	Unsaved []string `json:"unsaved,omitempty"` // answers stepLine.Save
 
 	// These fields belong to the feature step_parallel.
-	OnlyBranch bool `json:"only_branch,omitempty"`
-	LastTry    bool `json:"last_try,omitempty"`
-	MayBePlain bool `json:"may_be_plain,omitempty"`
+	OnlyBranch    bool   `json:"only_branch,omitempty"`
+	LastTry       bool   `json:"last_try,omitempty"`
+	MayBePlain    bool   `json:"may_be_plain,omitempty"`
+	LastErrorType string `json:"last_error_type,omitempty"`
 }
 
 type listedStep struct {

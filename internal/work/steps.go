@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -53,12 +54,30 @@ func (r *runner) withSteps(h handler, declared stepTags) handler {
 		ctx, cancel := context.WithCancelCause(ctx)
 		defer cancel(nil)
 		l.steps = newJobSteps(a, l.Delivery)
+		l.steps.lastErrorType = func(step string) (string, error) { return r.lastErrorType(ctx, l, step) }
 		l.steps.timers.ctx, l.steps.timers.cancel = ctx, cancel
 		l.steps.timers.shouldStopWaiting = func(began time.Time, late *stepLine) bool {
 			return a.ShouldStopWaiting(began, a.IsLastTry(late.Retries))
 		}
 		return l.steps.finish(h(ctx, l))
 	}
+}
+
+// lastErrorType returns the type of a step's latest failure that is not saved, or "". The broker shows such a failure only to
+// a request without the job's receipt.
+func (r *runner) lastErrorType(ctx context.Context, l *lease, step string) (string, error) {
+	list, err := r.client.ListSteps(ctx, client.StepsOptions{
+		Group: l.Group(), Topic: l.Topic, Queue: l.Queue, Offset: l.Offset, Name: step, MaxValueBytes: 1,
+	})
+	if err != nil {
+		return "", l.steps.attempt.StopForRequest(fmt.Errorf("cannot read step %q: %w", step, err))
+	}
+	for _, s := range list.Steps {
+		if s.Kind == client.StepRun && s.State == client.StepFailed {
+			return s.Key, nil
+		}
+	}
+	return "", nil
 }
 
 // decline returns the error for a job that this worker cannot run, but that a worker of another version perhaps can.
@@ -90,6 +109,10 @@ type jobSteps struct {
 	attempt  *attempt.Attempt
 	delivery *client.Delivery
 	timers   stepTimers
+
+	lastErrorType func(step string) (string, error)
+	// yields says that the process has reported postpone without a delay, which lets the suspension of a branch apply.
+	yields bool
 
 	storing  sync.WaitGroup // the lines that the job's outcome must not overtake
 	replying sync.Mutex     // keeps an older value of NextIsNew from following a newer one
@@ -141,6 +164,9 @@ func (s *jobSteps) serve(line *stepLine, send func(*stepReply)) error {
 		if err == nil && !reply.Saved {
 			err = op.run(branch, line, children, reply)
 		}
+		if line.Op == "begin" && line.WithLastError && err == nil && !reply.Saved {
+			reply.LastErrorType, err = s.lastErrorType(line.Name)
+		}
 		isDelayed := line.Op == "begin" && err == nil && !reply.Saved && !s.timers.begin(line)
 		if !op.suspends {
 			s.storing.Done()
@@ -188,7 +214,11 @@ func (s *jobSteps) noteRun(line *stepLine) (lacksBegin bool) {
 // finish returns the job's outcome, given the one that the process has reported.
 func (s *jobSteps) finish(reported error) error {
 	s.storing.Wait()
-	outcome := s.attempt.Finish(s.timers.finish(s.attempt.Root, reported))
+	outcome := s.timers.finish(s.attempt.Root, reported)
+	if errors.As(outcome, new(client.ErrPostpone)) && !s.yields {
+		s.attempt.Postpone(outcome)
+	}
+	outcome = s.attempt.Finish(outcome)
 	if traced, ok := errors.AsType[*client.TracedError](reported); ok && !errors.Is(outcome, traced) {
 		return &client.TracedError{Err: outcome, File: traced.File, Line: traced.Line, Traceback: traced.Traceback}
 	}

@@ -672,6 +672,49 @@ def asks_in_another_branch(has_bug: bool) -> dict[str, object]:
         return {}
 
 
+@app.task(steps=True, retries=3)
+async def is_interrupted_beside_a_wait(how: str) -> dict[str, object]:
+    has_paused = asyncio.Event()
+
+    async def wait() -> str:
+        try:
+            return await step.await_signal("approved", str)
+        finally:
+            has_paused.set()
+
+    async def ask() -> int:
+        await has_paused.wait()
+        if note("branch") == 1:
+            if how == "postponed":
+                raise leasemq.Postpone(0)
+            limit.reschedule(0)
+            await asyncio.Event().wait()
+        return await step.arun("ask", note, "ask")
+
+    async with asyncio.timeout(None) as limit:
+        return await step.aparallel({"wait": wait, "ask": ask})
+
+
+@app.task(steps=True)
+async def waits_in_a_task_group(nesting: str) -> None:
+    """The function asks for an approval, so the suspension must not cancel it."""
+    is_asking, wait = asyncio.Event(), partial(step.await_signal, "approved", str)
+
+    async def ask() -> int:
+        is_asking.set()
+        await asyncio.sleep(SHORT)
+        return note("ask")
+
+    async def approval() -> None:
+        await is_asking.wait()
+        await (step.aparallel({"wait": wait}) if nesting == "outside" else wait())
+
+    async def both() -> None:
+        await in_task_group(step.arun("ask", ask), approval())
+
+    await (both() if nesting == "outside" else step.aparallel({"both": both}))
+
+
 @app.task(steps=True)
 def calls_in_parallel() -> dict[int, int]:
     def branch(n: int) -> int:

@@ -296,6 +296,19 @@ class TestParallel:
         assert "no approver" in world.death(job := tasks.asks_in_another_branch.send(True)).error
         assert not events(job.id)["go on"]
 
+    @pytest.mark.parametrize("how", ["postponed", "cancelled"])
+    def test_an_interrupted_branch_does_not_wait_for_the_signal_of_another(self, world, how):
+        job = tasks.is_interrupted_beside_a_wait.send(how)
+        if world.queue:
+            world.queue.drain()
+        world.reach(job, "suspended", "approved", pass_time=True)
+        assert events(job.id)["ask"] == 1
+
+    @pytest.mark.parametrize("nesting", ["inside", "outside"])
+    def test_a_pause_waits_for_the_functions_of_a_task_group(self, world, nesting):
+        world.reach(job := tasks.waits_in_a_task_group.send(nesting), "suspended", "approved")
+        assert events(job.id)["ask"] == 1
+
     def test_branches_call_children(self, world):
         assert world.finish(tasks.calls_in_parallel.send()) == {3: 81, 2: 16}
 

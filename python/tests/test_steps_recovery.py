@@ -431,3 +431,36 @@ def test_a_timeout_follows_the_clock_of_the_event_loop(project, sender):
     project.write(PRELUDE + source)
     send(sender)
     assert project.drain() == ["Timeout"]
+
+
+def test_a_branch_that_has_timed_out_does_not_wait_for_the_signal_of_another(project, sender):
+    project.write("""
+        import threading
+        from leasemq import step
+
+        @app.task(name="approval", steps=True)
+        def approval() -> None:
+            has_paused = threading.Event()
+
+            def wait() -> None:
+                try:
+                    step.wait("approved", str)
+                finally:
+                    has_paused.set()
+
+            def chat() -> None:
+                while not leasemq.current_job().cancelled:
+                    time.sleep(0.01)
+
+            def ask() -> None:
+                has_paused.wait()
+                try:
+                    step.options(retries=0, timeout=0.05).run("chat", chat)
+                except step.Timeout:
+                    step.run("mail", note, "mail")
+
+            step.parallel({"wait": wait, "ask": ask})
+    """)
+    job = sender.send("tasks", {}, tag="approval")
+    assert project.drain() == ["mail"]
+    assert sender.status(job).state == "suspended"

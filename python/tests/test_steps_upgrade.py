@@ -50,6 +50,23 @@ SOURCE = """
         except* Exception:
             await step.arun("release", int)
         await step.await_signal("go", bool)
+
+    @app.task(steps=True)
+    async def cancelled_step(is_first: bool) -> None:
+        async def charge() -> None:
+            if not os.path.exists("upgraded"):
+                limit.reschedule(0)
+                await asyncio.sleep(3600)
+            note("charge after the release")
+
+        if not is_first:
+            await step.arun("reserve", int)
+        try:
+            async with asyncio.timeout(None) as limit:
+                await step.arun("charge", charge)
+        except TimeoutError:
+            await step.arun("release", int)
+        await step.await_signal("go", bool)
 """
 
 
@@ -58,16 +75,21 @@ def test_a_job_that_0_11_has_suspended_finishes_or_is_dead_with_advice(project, 
     run(["tar", "-xf", "release.tar"], cwd=tmp_path)
     project.write(SOURCE)
     jobs = [sender.send("tasks", {}, tag=f"worker.{task}") for task in ("plain", "with_options", "cancelled_branch")]
+    cancellers = [sender.send("tasks", {"is_first": first}, tag="worker.cancelled_step") for first in (True, False)]
     env = project.broker.env | {"PYTHONPATH": str(tmp_path / "python/src")}
     run([sys.executable, "-m", "leasemq", "worker:app", "--until-empty"], cwd=tmp_path, env=env)
     (tmp_path / "upgraded").touch()
-    for job in jobs:
+    for job in jobs + cancellers:
         sender.signal(job, "go", True)
     assert project.drain() == ["ship"]
     plain, with_options, cancelled_branch = map(sender.status, jobs)
     assert (plain.state, with_options.state, cancelled_branch.state) == ("dead", "done", "dead")
     assert "catch step.Failed" in plain.error
     assert "0.11 may have cancelled its branch" in cancelled_branch.error
+    for status in map(sender.status, cancellers):
+        assert status.state == "dead" and "'charge' cannot run again" in status.error
+    project.broker.run("dlq", "retry", "--group", "tasks", "--id", cancellers[0].id)
+    assert project.drain() == ["ship", "charge after the release"]
 
 
 def test_a_job_waits_for_a_newer_binary_if_it_needs_one(project, sender):

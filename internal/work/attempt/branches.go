@@ -80,6 +80,16 @@ func (b *Branch) Join(branches []*Branch, other error) error {
 	return b.pause(why)
 }
 
+// Postpone lets a postponement override the suspension of a branch. It may have cut another branch short, and the job may be
+// waiting for what that branch was meant to do.
+func (a *Attempt) Postpone(why error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.Root.paused == nil && errors.Is(a.pausing, client.ErrSuspended) {
+		a.pausing = why
+	}
+}
+
 // moreUrgent returns the pause that decides the outcome of an attempt. A suspension would delay the other branches, and
 // only a failure counts a try.
 func moreUrgent(first, second error) error {

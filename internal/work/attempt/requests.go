@@ -63,7 +63,7 @@ func (a *Attempt) list(name string) (map[string]*savedStep, error) {
 	defer release()
 	list, err := clienthook.Of(a.d).ListSteps(ctx, name)
 	if err != nil {
-		return nil, a.Stop(outcomeOf(fmt.Errorf("cannot read the saved steps: %w", err)))
+		return nil, a.StopForRequest(fmt.Errorf("cannot read the saved steps: %w", err))
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -146,7 +146,7 @@ func (a *Attempt) change(changes ...plumbing.StepChange) ([]protocol.StepResult,
 			}
 			continue
 		}
-		return nil, a.Stop(outcomeOf(fmt.Errorf("step %q: %w", changes[0].Name, err)))
+		return nil, a.StopForRequest(fmt.Errorf("step %q: %w", changes[0].Name, err))
 	}
 }
 
@@ -169,6 +169,9 @@ func isLeaseLost(err error) bool {
 }
 
 func isTemporary(err error) bool { return !isMistake(err) && !needsOperator(err) && !isLeaseLost(err) }
+
+// StopForRequest stops the attempt because a request about its steps has failed.
+func (a *Attempt) StopForRequest(err error) error { return a.Stop(outcomeOf(err)) }
 
 // outcomeOf returns the handler's error for a request that has failed.
 func outcomeOf(err error) error {

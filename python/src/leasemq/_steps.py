@@ -112,11 +112,13 @@ class Steps:
         self._abandoned: set[str] = set()  # such a step may be saved, if its replay was cancelled
         # The steps that may suspend the job, and whether they await children. That is None in step.parallel.
         self._waiting: dict[str, bool | None] = {}
+        self._ends: dict[str, Callable[[], None]] = {}  # see BusySteps.begin
         self._unannounced: set[str] = set()  # the running steps whose begin line was omitted
         self._writing = threading.RLock()  # guards that set until the line that depends on it is written
         self._has_listed = self._next_is_new
         self._saved: dict[str, Line] | None = {} if self._next_is_new else None  # the reply to list_saved
         self._stored: set[str] = set()  # the names of all stored steps
+        self._unreached: set[str] = set()  # those that have not begun
         self._after_old_failure: list[str] = []  # the steps that 0.11 has stored after a failure
 
     @property
@@ -143,6 +145,7 @@ class Steps:
 
     def _keep_list(self, reply: Line) -> None:
         self._stored = {*reply.get("steps", ()), *reply.get("unlisted", ())}
+        self._unreached = self._stored - self._names.copy().keys()
         self._after_old_failure = reply.get("replay_first", [])[1:] if "may_be_plain" in reply else []
         self._saved = reply.get("steps", {})
 
@@ -246,6 +249,7 @@ class Steps:
             raise self.reject(
                 f"the step name {name!r} is used twice: give each step its own name, and number them in a loop"
             )
+        self._unreached.discard(name)
 
     def in_progress(self, name: str) -> AbstractContextManager[object, None]:
         """Surrounds a step. contextmanager would assign to the exception of a function, which may be frozen."""
@@ -255,7 +259,9 @@ class Steps:
                 self.note_cancellation(f"step {name!r}")
 
         stack: ExitStack[None] = ExitStack()
-        stack.callback(self.busy.begin(self.branch, current_task()))
+        self._ends[name] = end = self.busy.begin(self.branch, current_task())
+        stack.callback(self._ends.pop, name, None)
+        stack.callback(end)
         stack.push(note_ending)
         return stack
 
@@ -286,6 +292,11 @@ class Steps:
                 " job by hand, or use dlq retry --from-step"
             )
 
+    def may_have_been_passed(self, name: str) -> bool:
+        """Reports whether an earlier attempt may have cancelled this step, and gone on to the stored ones."""
+        is_early = self._saved is None or (bool(self._unreached) and name not in self._stored)
+        return is_early and self.branch is self.root and current_task() is not None
+
     def note_try(self, name: str, error: BaseException, has_stated_tries: bool) -> None:
         """Keeps the error of a function, which may turn out to be its last."""
         self._last_tries.append((name, error))
@@ -299,9 +310,7 @@ class Steps:
         """
         branch = self.branch
         try:
-            loop = yield None  # the tasks that were started together with this one begin their steps
-            while self.busy.has_any(branch, loop):
-                yield lambda deliver: self.busy.call_when_idle(branch, loop, partial(deliver, {}))
+            yield from self._await_idle(branch)
         except asyncio.CancelledError:
             self.note_cancellation(f"step {name!r}")
             raise
@@ -310,6 +319,18 @@ class Steps:
         branch.unhandled.add(name)
         if failed is not None and branch is self.root:
             self.own.note_failure(failed)
+
+    def pause(self, branch: Branch, stop: Callable[[], BaseException]) -> Exchange[None]:
+        """Stops a branch once its steps have ended. A TaskGroup would otherwise cancel their functions."""
+        try:
+            yield from self._await_idle(branch)
+        finally:
+            branch.stop = branch.stop or stop
+
+    def _await_idle(self, branch: Branch) -> Exchange[None]:
+        loop = yield None  # the tasks that were started together with this one begin their steps
+        while self.busy.has_any(branch, loop):
+            yield lambda deliver: self.busy.call_when_idle(branch, loop, partial(deliver, {}))
 
     def report_escape(self, error: BaseException | None) -> None:
         """Names the steps whose failures have ended the job's code with this error."""
@@ -382,22 +403,23 @@ class Steps:
             self.check()
         if (branch := self.branch) is not self.root and op in _PAUSING_OPS:
             fields["in_branch"] = True
-        receive = partial(self._receive, branch)
-        reply: Line = yield lambda deliver: self._write(op, fields, partial(receive, deliver), parts or [])
+        reply: Line = yield lambda deliver: self._write(op, fields, partial(self._receive, deliver), parts or [])
+        if "only_branch" in reply:
+            self._ends[str(fields["name"])]()
+            yield from self.pause(branch, _stop_of(reply))
         if "saved" in reply:
             self._timed.discard(str(fields["name"]))
         return reply
 
-    def _receive(self, branch: Branch, deliver: OnReply, reply: Line) -> None:
+    def _receive(self, deliver: OnReply, reply: Line) -> None:
         self.rewinds = max(self.rewinds, reply.get("rewinds", 0))
         self._next_is_new = reply.get("next_is_new", False)
         self._failures, self._is_at_group_limit = reply.get("failures", 0), reply.get("at_group_limit", False)
         self._is_last_default_try = reply.get("last_try") or reply.get("last_attempt", False)
         if job := self._job:
             job.is_last_attempt = reply.get("last_attempt", False)
-        if "stopped" in reply:
-            stopped = branch if "only_branch" in reply else self.root
-            stopped.stop = stopped.stop or partial(_STOPS.get(reply["stopped"], Error), reply["error"])
+        if "stopped" in reply and "only_branch" not in reply:
+            self.root.stop = self.root.stop or _stop_of(reply)
         deliver(reply)
 
     def request(self, op: str, parts: list[bytes] | None = None, **fields: object) -> Exchange[Line]:
@@ -408,6 +430,10 @@ class Steps:
         if "stopped" in reply:
             self.check()
         return reply
+
+
+def _stop_of(reply: Line) -> Callable[[], BaseException]:
+    return partial(_STOPS.get(reply["stopped"], Error), reply["error"])
 
 
 def _ask(write: Callable[[OnReply], None]) -> Line:

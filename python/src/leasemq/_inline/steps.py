@@ -158,7 +158,8 @@ class InlineSteps:
 
     def conclude(self, outcome: Line) -> Line:
         """Returns the outcome line that counts, given the one that the attempt has written."""
-        if self._pause is _SUSPENDED and not self.stop and outcome["type"] in ("fail", "reject"):
+        is_error = outcome["type"] in ("fail", "reject") or outcome.get("delay_ms")
+        if self._pause is _SUSPENDED and not self.stop and is_error:
             self._pause = {}  # the error of one branch overrides the suspension of another
         if self._pause is _POSTPONED:
             self.stop = self.stop or _POSTPONED

@@ -10,6 +10,7 @@ from typing import Any
 
 from .._branches import Branch
 from .._children import Failed
+from .._errors import Postpone
 from .._steps import Exchange, Retrying, Stopped, Suspended, acomplete, complete, running_branch
 from . import djangohooks, process
 from .steprun import admit, is_outside_job
@@ -53,7 +54,9 @@ class Parallel:
                     group.create_task(self._arun(key), context=self._context_of(key))
         except asyncio.CancelledError:
             if self._steps:
-                self._pass_pause_on(self._steps.branch, None)
+                # A suspension may be waiting for what a cancelled branch was meant to do.
+                if (pause := self._pause(None)) and not isinstance(pause(), Suspended):
+                    self._steps.branch.stop = self._steps.branch.stop or pause
                 self._steps.note_cancellation("step.aparallel")
             raise
         return await acomplete(self._join())
@@ -94,9 +97,12 @@ class Parallel:
 
     def _join(self) -> Exchange[dict[Any, Any]]:
         errors = {key: self._errors.pop(key) for key in sorted(self._errors, key=str)}  # the same order in each replay
-        unexpected = next((error for error in errors.values() if not isinstance(error, Failed | Stopped)), None)
+        # The pause of a branch counts, whatever its code has made of it. A TaskGroup wraps it, for example.
+        own_errors = (error for key, error in errors.items() if not self._branches[key].stop)
+        unexpected = next((error for error in own_errors if not isinstance(error, Failed | Stopped)), None)
         if steps := self._steps:
-            self._pass_pause_on(steps.branch, unexpected)
+            if pause := self._pause(unexpected):
+                yield from steps.pause(steps.branch, pause)
             steps.check()
             steps.branch.unhandled.update(*(branch.unhandled for branch in self._branches.values()))
         if unexpected is not None:
@@ -112,11 +118,11 @@ class Parallel:
             yield from steps.deliver_failure(whole.step, whole)
         raise whole
 
-    def _pass_pause_on(self, caller: Branch, unexpected: BaseException | None) -> None:
+    def _pause(self, unexpected: BaseException | None) -> Callable[[], BaseException] | None:
         """A retry overrides a postponement, and both override an error of a branch's code, and that a suspension."""
         stops = {type(branch.stop()): branch.stop for branch in self._branches.values() if branch.stop}
-        if unexpected is not None and Suspended in stops:
-            stops[Suspended] = lambda: unexpected
-        caller.stop = caller.stop or next(
-            filter(None, (*map(stops.get, (Retrying, Stopped, Suspended)), *stops.values())), None
-        )
+        if (suspension := stops.pop(Suspended, None)) and unexpected is not None:
+            if isinstance(unexpected, Postpone):  # without a delay, leasemq work would apply the suspension
+                unexpected.delay_ms = max(unexpected.delay_ms, 1)
+            stops.setdefault(type(unexpected), lambda: unexpected)
+        return next(filter(None, (stops.get(Retrying), stops.get(Stopped), *stops.values(), suspension)), None)

@@ -21,6 +21,7 @@ from .call import Attempt, _shorten
 from .errorgroups import choose, first_unexpected, reason_of
 
 _UNSAVED: Any = object()
+_CANCELLED_UNDER_0_11 = "asyncio.exceptions.CancelledError"  # later releases store a type without its module
 
 running_step: ContextVar[tuple[Job | None, str]] = ContextVar("leasemq_step", default=(None, ""))
 
@@ -180,12 +181,19 @@ class Run:
         fields: Line = {"saves_failure": True, "retries": self._retries, "timeout_ms": timeout_ms} if timeout_ms else {}
         try:
             yield from steps.proceed(self._name)
+            if steps.may_have_been_passed(self._name):
+                fields["with_last_error"] = True
             entry: Line | None = None
             reply: Line = {}
             if fields or not steps.begin_if_new(self._name):
                 entry = steps.replay(self._name, "run")
                 reply = entry or (yield from steps.request("begin", name=self._name, **fields))
             steps.check_not_cancelled(self._name)
+            if reply.get("last_error_type") == _CANCELLED_UNDER_0_11 and steps.may_have_been_passed(self._name):
+                raise steps.reject(
+                    f"step {self._name!r} cannot run again, because the job has cancelled it under 0.11 and gone on:"
+                    " finish the job by hand, or run the step with dlq retry"
+                )
         except BaseException:
             steps.abandon(self._name)
             raise
