@@ -150,3 +150,71 @@ def test_a_job_with_its_own_tasks_undoes_every_booking_or_is_refused(crashes, jo
         assert "use step.parallel" in end if end else bookings == set()
         if crashes:
             break
+
+
+async def declined() -> None:
+    raise leasemq.Reject("declined")
+
+
+async def let_all_end() -> None:
+    await asyncio.gather(step.arun("pay", declined), step.arun("book", int), return_exceptions=True)
+
+
+async def catch_in_a_task_group() -> None:
+    async def pay() -> None:
+        with suppress(step.Failed):
+            await step.arun("pay", declined)
+
+    await in_task_group(pay(), step.arun("book", int))
+
+
+async def catch_beside_the_task_of_a_library() -> None:
+    keep_alive = asyncio.create_task(asyncio.Event().wait())
+    with suppress(step.Failed):
+        await step.arun("pay", declined)
+    assert not keep_alive.done()
+
+
+@pytest.mark.parametrize("fail", [let_all_end, catch_in_a_task_group, catch_beside_the_task_of_a_library])
+def test_a_deployment_can_remove_a_step_if_a_failure_has_cut_no_task_short(fail):
+    app, is_deployed = leasemq.App(), False
+
+    @app.task(name="trip", steps=True)
+    async def trip() -> str:
+        if not is_deployed:
+            await step.arun("removed", int)
+        await fail()
+        await step.asleep("nap", "1h")
+        return "done"
+
+    with inline(app, raise_errors=False) as queue:
+        job = trip.send()
+        queue.drain()
+        is_deployed = True
+        assert end_of(job, queue)[0] == "done"
+
+
+def test_a_job_is_refused_if_its_task_group_has_cancelled_its_own_replay():
+    app, is_replay = leasemq.App(), False
+
+    async def pay() -> None:
+        if not is_replay:
+            await booked.wait()
+        await step.arun("pay", declined)
+
+    @app.task(name="trip", steps=True)
+    async def trip() -> None:
+        with suppress(step.Failed):
+            async with asyncio.TaskGroup() as group:
+                group.create_task(pay())
+                await asyncio.sleep(3600 if is_replay else 0)
+                await step.arun("book", int)
+                booked.set()
+        await step.asleep("nap", "1h")
+
+    booked = asyncio.Event()
+    with inline(app, raise_errors=False) as queue:
+        job = trip.send()
+        queue.drain()
+        is_replay = True
+        assert "a replay has not reached step 'book'" in end_of(job, queue)[0]

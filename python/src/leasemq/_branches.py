@@ -39,7 +39,9 @@ class OwnBranches:
         self._num_compensations = 0
         # The tasks that existed at a failure, and how many compensations had begun by then.
         self._earlier_tasks: WeakKeyDictionary[object, int] = WeakKeyDictionary()
-        self.has_failure = False  # a step has raised Failed in or beside another task or thread
+        # The tasks at any failure, and whether a task has raised it. A bare gather then leaves the others behind.
+        self._tasks_beside: dict[asyncio.Task[object], bool] = {}
+        self._is_cut_short = False
         self.cancelled = ""  # names a step that the job's code has cancelled
 
     def note_root(self) -> None:
@@ -52,12 +54,31 @@ class OwnBranches:
 
     def note_failure(self, failed: BaseException) -> None:
         tasks = [t for t in asyncio.all_tasks() if t.get_context().get(_attempt) is self] if current_task() else []
-        self.has_failure |= len(tasks) > 1 or not self.is_root()
-        if not self.is_root():
-            with self._lock:
-                self._failures.append(failed)
-                for task in tasks:
-                    self._earlier_tasks.setdefault(task, self._num_compensations)
+        is_root = self.is_root()
+        with self._lock:
+            for task in tasks:
+                if task is not self._root:
+                    self._tasks_beside[task] = self._tasks_beside.get(task) or not is_root
+            if is_root:
+                return
+            self._failures.append(failed)
+            for task in tasks:
+                self._earlier_tasks.setdefault(task, self._num_compensations)
+        if failing := current_task():  # its TaskGroup cancels the task that has the group, and takes that back later
+            failing.add_done_callback(lambda _: self._note_cut(any(task.cancelling() for task in tasks)))
+        else:
+            self._note_cut(True)  # nothing shows whether a thread pool drops its queued calls, as its map does
+
+    def _note_cut(self, is_cut_short: bool) -> None:
+        self._is_cut_short |= is_cut_short
+
+    def may_have_cut_short(self) -> bool:
+        """Reports whether a failure may have kept another task or thread from its steps, until now."""
+        with self._lock:
+            return self._is_cut_short or any(
+                task.cancelling() or task.cancelled() or (must_end and not task.done())
+                for task, must_end in self._tasks_beside.items()
+            )
 
     def refusal(self, are_others_in_steps: Callable[[], bool]) -> str:
         """Returns why the caller must not begin a step, or ""."""
@@ -92,7 +113,7 @@ class OwnBranches:
         return True
 
     def release(self) -> None:
-        self._root, self._failures = None, []
+        self._root, self._failures, self._tasks_beside = None, [], {}
 
 
 def causes_of(error: BaseException | None) -> Iterator[BaseException]:

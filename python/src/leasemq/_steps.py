@@ -120,6 +120,7 @@ class Steps:
         self._stored: set[str] = set()  # the names of all stored steps
         self._unreached: set[str] = set()  # those that have not begun
         self._after_old_failure: list[str] = []  # the steps that 0.11 has stored after a failure
+        self._old_failures: set[str] = set()  # the steps that may be such a failure, and may still cancel tasks
 
     @property
     def branch(self) -> Branch:
@@ -146,7 +147,10 @@ class Steps:
     def _keep_list(self, reply: Line) -> None:
         self._stored = {*reply.get("steps", ()), *reply.get("unlisted", ())}
         self._unreached = self._stored - self._names.copy().keys()
-        self._after_old_failure = reply.get("replay_first", [])[1:] if "may_be_plain" in reply else []
+        if "may_be_plain" in reply:
+            names = reply.get("replay_first", [])
+            self._after_old_failure = names[1:]
+            self._old_failures = {*names}.difference(reply.get("steps", ()))
         self._saved = reply.get("steps", {})
 
     def is_last_try(self, retries: int | None) -> bool:
@@ -187,10 +191,10 @@ class Steps:
         """Is called when the job's function has ended like this."""
         if self.root.stop:
             return
-        if error is None and self.own.has_failure and (missed := self._stored - self._names.keys()):
+        if error is None and (missed := self._stored - self._names.keys()) and self.own.may_have_cut_short():
             self.reject(
-                f"a replay has not reached step {min(missed)!r}, which a failure in another branch has overtaken:"
-                " use step.parallel"
+                f"a replay has not reached step {min(missed)!r}, which a failure in another branch has overtaken,"
+                " unless a deployment has removed it: use step.parallel"
             )
         for failed in self._failures_behind(error):  # the job's code must not see this, because a replay lacks it
             if failed.__cause__ is None and (cause := dict(self._last_tries).get(getattr(failed, "step", ""))):
@@ -275,6 +279,7 @@ class Steps:
         failed = set[str]().union(*(branch.unhandled for branch in branches))
         if self._is_own_branch():
             self._list_saved()  # for check_not_cancelled
+        self._pass_old_failures()
         if failed:
             yield from self.request("proceed", name=name, failed=sorted(failed))
             for branch in branches:
@@ -283,10 +288,17 @@ class Steps:
     def _is_own_branch(self) -> bool:
         return self.branch is self.root and not self.own.is_root()
 
-    def check_not_cancelled(self, name: str) -> None:
-        """Precedes the effect of a step. Release 0.11 cancelled the other branches before a compensation."""
-        is_early = any(step not in self._names for step in self._after_old_failure)
-        if is_early and name not in self._stored and self._is_own_branch():
+    def _pass_old_failures(self) -> None:
+        """A failure cancels no more tasks once the job's function has got it, or has gone on to another step."""
+        if self._old_failures and self.own.is_root():
+            self._old_failures -= self._failed
+
+    def check_not_cancelled(self, name: str, has_failed: bool = False) -> None:
+        """Precedes the effect of a step. Release 0.11 cancelled the other asyncio tasks before a compensation."""
+        if has_failed and self._failures:  # the job is being retried for this step
+            return
+        is_early = self._old_failures and any(step not in self._names for step in self._after_old_failure)
+        if is_early and name not in self._stored and self._is_own_branch() and current_task():
             raise self.reject(
                 f"step {name!r} cannot begin, because 0.11 may have cancelled its branch after a failure: finish the"
                 " job by hand, or use dlq retry --from-step"
@@ -317,6 +329,7 @@ class Steps:
         self.check()
         self._failed.add(name)
         branch.unhandled.add(name)
+        self._pass_old_failures()
         if failed is not None and branch is self.root:
             self.own.note_failure(failed)
 
@@ -409,6 +422,8 @@ class Steps:
             yield from self.pause(branch, _stop_of(reply))
         if "saved" in reply:
             self._timed.discard(str(fields["name"]))
+        if op in _PAUSING_OPS and "may_be_plain" not in reply:
+            self._old_failures.discard(str(fields["name"]))
         return reply
 
     def _receive(self, deliver: OnReply, reply: Line) -> None:

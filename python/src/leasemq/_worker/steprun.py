@@ -188,7 +188,7 @@ class Run:
             if fields or not steps.begin_if_new(self._name):
                 entry = steps.replay(self._name, "run")
                 reply = entry or (yield from steps.request("begin", name=self._name, **fields))
-            steps.check_not_cancelled(self._name)
+            steps.check_not_cancelled(self._name, has_failed="last_error_type" in reply)
             if reply.get("last_error_type") == _CANCELLED_UNDER_0_11 and steps.may_have_been_passed(self._name):
                 raise steps.reject(
                     f"step {self._name!r} cannot run again, because the job has cancelled it under 0.11 and gone on:"
