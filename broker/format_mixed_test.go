@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/admin/inspect"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -47,6 +48,7 @@ func TestMixedDirectory(t *testing.T) {
 		r.writeKeyHolders(prefix + "holders")
 		r.writeReplacements(prefix + "replaced")
 		r.writeStatedRules(prefix + "stated")
+		r.writeKeyRates(prefix + "quotas")
 		r.writeUniqueRules(prefix + "tagged")
 		r.writeInterruptions(prefix + "interrupted")
 		r.writeReaders(prefix)
@@ -66,6 +68,8 @@ func TestMixedDirectory(t *testing.T) {
 	wantAllRecordsOf(t, dir, 11)
 	wantAllRecordsOf(t, dir, 12)
 	wantAllOfVersion14(t, dir)
+	wantAllRecordsOf(t, dir, 15)
+	wantRows(t, dir, codec.RowSources, codec.RowKeyRate)
 	wantChangedRecordsOfVersion10(t, dir)
 	wantRowsOfVersion9(t, dir)
 	if *newArchive != "" {

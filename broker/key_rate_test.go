@@ -12,6 +12,14 @@ import (
 
 const minuteMs, hourMs = 60_000, 3_600_000
 
+// writeKeyRates leaves a group whose rate per key has a period, and a key with another one, for a mixed directory.
+func (r *rig) writeKeyRates(group string) {
+	c := r.greeted()
+	c.createGroup(group, protocol.GroupRules{MaxKeyRate: 20, KeyRatePerMs: minuteMs})
+	own := protocol.SetKeyLimitRequest{Running: protocol.UnlimitedPerKey, PerSecond: 100, PeriodMs: hourMs, Group: group, Key: "a"}
+	c.ok(protocol.OpSetKeyLimit, 0, &own, nil)
+}
+
 func TestEachTenantGetsItsStartsPerMinuteAndNoMore(t *testing.T) {
 	const quota, jobs, step = 20, 2*20 + 1, 50 * time.Millisecond
 	tenants := testsize.Choose(50, 1000, 1000)
