@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -185,6 +186,133 @@ func TestNothingIsLoosenedOrRemovedBesideAWorkerOfVersion011(t *testing.T) {
 	f.stop(old)
 	f.settle()
 	f.want("after it", bareVersion)
+}
+
+func TestAfterATimeWithoutWorkersTheFirstToStartRemovesNothingAtOnce(t *testing.T) {
+	t.Parallel()
+	f := newDeployment(t, nil)
+	f.stop(f.start(f.version(strictVersion)))
+	f.wait(time.Minute)
+	f.start(f.version(bareVersion))
+	f.wait(deployTimeout - time.Second)
+	f.want("while other workers may start", declaredValues{bareVersion.rate, bareVersion.failures, strictVersion.unique, strictVersion.every})
+	f.settle()
+	f.want("later", bareVersion)
+}
+
+func TestAWorkerOfVersion011InAnotherGroupKeepsTheRulesOfItsTasks(t *testing.T) {
+	t.Parallel()
+	f := newDeployment(t, nil)
+	f.stop(f.start(f.version(strictVersion)))
+	join := func(group string) uint64 {
+		f.c.createGroup(group, protocol.GroupRules{SessionTimeoutMs: uint32(3 * deployTimeout.Milliseconds())})
+		session := f.c.register(group, "w").Session
+		f.c.pop(popRequest(session, "jobs", 1))
+		f.running[session] = nil
+		return session
+	}
+	join("audit") // has no tasks, so it keeps nothing
+	old := join("old")
+	f.c.declare(old, "t")
+	f.start(f.version(bareVersion))
+	kept := declaredValues{bareVersion.rate, bareVersion.failures, strictVersion.unique, strictVersion.every}
+	f.wait(2 * time.Minute)
+	f.want("beside the old worker", kept)
+
+	f.restartBroker(f.sessions(), func() {})
+	f.wait(2 * deployTimeout)
+	f.want("while the old worker may reconnect", kept)
+	f.c.declare(old, "t")
+	f.wait(2 * time.Minute)
+	f.stop(old)
+	f.wait(3*deployTimeout - time.Second)
+	f.want("while the old worker may restart", kept)
+	f.wait(4 * deployTimeout)
+	f.want("after it", bareVersion)
+}
+
+func TestAWorkerGetsItsStricterLimitWhenNoMemoryIsLeftForItsDeclaration(t *testing.T) {
+	t.Parallel()
+	f := newDeployment(t, nil)
+	large := f.version(declaredValues{rate: looseVersion.rate})
+	for i := range protocol.MaxDeclaredKeyRules / 2 {
+		large.Tasks = append(large.Tasks, protocol.UniqueRule{Tag: fmt.Sprintf("%0250d", i)})
+	}
+	for i := 0; len(f.declare(0, large).Overrides) == 0; i++ {
+		large.Topic = fmt.Sprint("topic-", i)
+	}
+	large.Rules = f.version(strictVersion).Rules
+	if f.start(large); f.values().rate != strictVersion.rate {
+		t.Errorf("the rate is %d per minute", f.values().rate)
+	}
+}
+
+// upgradedWith creates the group as version 0.11 leaves it: a worker has stated limits, and the group now has the given rules.
+func (f *deployment) upgradedWith(rules protocol.GroupRules, stated ...codec.Rule) {
+	var err error
+	f.c.createGroup("g", rules)
+	f.e.node.Hold(func(tx *journal.Tx) {
+		g, _ := tx.State.Sessions.GroupNamed("g")
+		_, err = tx.Write(journal.Need{Bytes: 4096}, func(tx *journal.Tx) {
+			tx.Append(&codec.Sources{Group: g.ID})
+			tx.Append(&codec.StatedRules{Group: g.ID, Rules: stated})
+		})
+	})
+	if err != nil {
+		f.t.Fatal(err)
+	}
+}
+
+// The limits that a worker of version 0.11 has stated, and how a broker of that version has stored them.
+var (
+	limitsOf011 = protocol.GroupRules{Ordered: true, MaxKeyRate: 2, MaxRate: 6, RatePerMs: 60_000}
+	storedBy011 = []codec.Rule{
+		{Number: protocol.RuleWithFlag("ordered").Number, InForce: true, Value: 1},
+		{Number: protocol.RuleWithFlag("max-key-rate").Number, InForce: true, Value: 2},
+		{Number: protocol.RuleWithFlag("max-rate").Number, InForce: true, Value: 6<<32 | 60_000},
+	}
+	looserLimits = protocol.GroupRules{Unordered: true, MaxKeyRate: 9, MaxRate: 100, RatePerMs: 1000}
+)
+
+func (f *deployment) wantRules(when string, want protocol.GroupRules) {
+	f.t.Helper()
+	if got := f.groupRules("g").GroupRules; got != want.WithDefaults() {
+		f.t.Fatalf("%s, the group has %s, want %s", when, got.Flags(), want.Flags())
+	}
+}
+
+func TestAnOverrideThatIsRepeatedAfterTheUpgradeSurvivesThatOfTheWorkers(t *testing.T) {
+	t.Parallel()
+	f := newDeployment(t, nil)
+	f.upgradedWith(looserLimits, storedBy011...)
+	f.c.stateRules("g", limitsOf011)
+	f.wantRules("after the restart of an old worker", looserLimits)
+	f.set(looserLimits)
+	f.start(f.stating(limitsOf011))
+	f.settle()
+	f.wantRules("beside an upgraded worker", looserLimits)
+}
+
+func TestARollbackToAWorkerOfVersion011RestoresItsLimits(t *testing.T) {
+	t.Parallel()
+	f := newDeployment(t, nil)
+	f.upgradedWith(limitsOf011, storedBy011...)
+	f.stop(f.start(f.stating(looserLimits)))
+	f.wantRules("after the deploy", looserLimits)
+	f.c.stateRules("g", limitsOf011)
+	f.wantRules("after the rollback", limitsOf011)
+}
+
+func TestTheHoldThatPopSetsIsNotTheOperators(t *testing.T) {
+	t.Parallel()
+	f := newDeployment(t, nil)
+	f.c.registered(&protocol.RegisterRequest{Group: "g", ConsumerID: "look", ClientInfo: "leasemq pop on a laptop"})
+	var a protocol.ShowSourcesAnswer
+	f.c.ok(protocol.OpShowSources, 0, &protocol.NameRequest{Name: "g"}, &a)
+	hold := protocol.RuleSource{Number: protocol.RuleWithFlag("hold").Number, Source: protocol.SourceDefault}
+	if holdMs := f.groupRules("g").HoldMs; holdMs == protocol.HoldForever || !slices.Contains(a.Rules, hold) {
+		t.Errorf("the hold is %d ms, and the sources are %v", holdMs, a.Rules)
+	}
 }
 
 func TestAnOperatorsValuesStayUntilTheyAreHandedBack(t *testing.T) {

@@ -74,9 +74,9 @@ type SubscribeOptions struct {
 // broker keeps its messages for as long as GroupOptions.Hold says, and ResetGroup, SetFilter and CancelJob work on
 // it. The group starts where GroupOptions.From says.
 //
-// Binding fixes the start and the filter, as a first pop does: a consumer's Start is ignored afterwards, and a consumer
-// that asks for a narrower filter is refused. If the group is already bound with the same tags, nothing changes and
-// created is false. The user needs the rights to manage the group and to consume the topic.
+// Binding fixes the start and the filter, as a first pop does: a consumer's Start is ignored afterwards. As after SetFilter,
+// consumers add no tags to the filter. If the group is already bound with the same tags, created is false. The user needs the
+// rights to manage the group and to consume the topic.
 //
 // Errors: ErrGroupNotFound; ErrTopicNotFound; a StatusError with FILTER_CONFLICT if the group is bound with other tags
 // (see SetFilter); ErrOutcomeUnknown if the answer was lost, in which case the call can be repeated.

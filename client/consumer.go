@@ -37,9 +37,8 @@ type ConsumerOptions struct {
 	// Create, and otherwise none.
 	Profile string
 	// Ordered makes the group ordered: messages with the same Message.OrderKey run one at a time, in the order in which
-	// they were sent. An operator can turn the order off again. If the user lacks
-	// the right to turn it on, Run returns ErrNotAllowed. RunAssigned ignores the option, because it handles each queue
-	// in order.
+	// they were sent. An operator can turn the order off again. If the user lacks the right to turn it on, Run returns
+	// ErrNotAllowed. RunAssigned ignores the option, because it handles each queue in order.
 	Ordered bool
 	// Fair makes the group fair, unless it is ordered; see GroupOptions.Fair. It applies to an existing group as Ordered
 	// does. RunAssigned ignores the option.

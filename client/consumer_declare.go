@@ -24,7 +24,7 @@ const redeclareInterval = 10 * time.Second
 // DeclaredTask is a task that a consumer can run; see ConsumerOptions.Tasks.
 type DeclaredTask struct {
 	Name      string // the tag of the task's messages
-	Scheduled bool   // the consumer's program puts a schedule with this name
+	Scheduled bool   // the task has a schedule
 }
 
 // declaration returns what the options and Consumer.stated say.

@@ -89,7 +89,7 @@ type Session struct {
 	lost             chan struct{}
 	answered         chan struct{} // signals that a heartbeat was answered
 	restarted        chan struct{} // signals that the broker has restarted
-	redeclare        chan struct{} // signals the same to Consumer.declareTasks
+	redeclare        chan struct{} // signals the same to consumerRun.keepDeclared
 	brokerEpoch      atomic.Uint32 // the broker's epoch after that restart
 	shortest         atomic.Int64  // the shortest lease seen, in ns, if it was short; see awake
 	outage           OutageRule

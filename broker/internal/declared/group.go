@@ -190,9 +190,10 @@ func (g *Group) decide(s *setting, workers []Worker, hasUnknown bool) (isStated 
 		o.remember(s, stated, hasUnknown)
 	}
 	if o.source == protocol.SourceOperator {
-		if s.isLimit && len(stated) > 0 {
+		if s.isLimit {
+			keepsStricter := hasUnknown || len(stated) == 0 // silence loosens nothing
 			fresh := slices.DeleteFunc(stated, func(c Claim[uint64]) bool { return slices.Contains(o.overridden, c.Value) })
-			s.set(&g.Rules, Choose(current, append(fresh, Claim[uint64]{o.named, true}), hasUnknown, s.safer))
+			s.set(&g.Rules, Choose(current, append(fresh, Claim[uint64]{o.named, true}), keepsStricter, s.safer))
 		}
 		return false
 	}
@@ -274,21 +275,6 @@ func (g *Group) NewLimits(stated *protocol.GroupRules) (update protocol.GroupRul
 	return update
 }
 
-// Limits returns the limits and orders of an update, except the values in known.
-func Limits(update *protocol.GroupRules, known []codec.Rule) (limits protocol.GroupRules) {
-	for i := range settings {
-		s := &settings[i]
-		v, ok := s.statedIn(update)
-		isKnown := slices.ContainsFunc(known, func(r codec.Rule) bool {
-			return r.Number == s.Number && (r.Value == v || s.period != nil && r.Value<<32|s.period.Default == v)
-		})
-		if ok && s.isLimit && !isKnown {
-			s.addTo(&limits, v)
-		}
-	}
-	return limits
-}
-
 // Overrides returns the parts of a worker's declaration that the group does not have.
 func (g *Group) Overrides(w *Worker, name string) (list []protocol.Override) {
 	for i := range settings {
@@ -323,4 +309,4 @@ func (g *Group) Overrides(w *Worker, name string) (list []protocol.Override) {
 
 // WhyOthers explains an override that follows from the other sessions.
 const WhyOthers = "the value follows from another rule or another worker; a worker counts until one session timeout after " +
-	"its end, and one of version 0.11 lets nothing be loosened"
+	"its end, and nothing is loosened beside a session that declares nothing, such as a worker of version 0.11 or leasemq pop"

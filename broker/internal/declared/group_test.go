@@ -51,6 +51,8 @@ func TestDecide(t *testing.T) {
 		"the operator wins":               {named: rules{MaxFailures: 2, MaxPerKey: 3}, now: []Worker{{Stated: rules{MaxPerKey: 9}, Needs: rules{MaxFailures: 31}, MayChange: true}}},
 		"a new stricter limit applies":    {named: rules{MaxPerKey: 3}, now: []Worker{states(rules{MaxPerKey: 2})}, want: rules{MaxPerKey: 2}},
 		"the operator's limit returns":    {named: rules{MaxPerKey: 3}, earlier: []Worker{states(rules{MaxPerKey: 2})}, now: []Worker{states(rules{MaxPerKey: 9})}, want: rules{MaxPerKey: 3}},
+		"the operator's fairness returns": {named: rules{Fair: true}, earlier: []Worker{states(rules{Ordered: true})}, now: []Worker{states(rules{Unordered: true})}, want: rules{Unordered: true, Fair: true}},
+		"silence keeps a stricter limit":  {named: rules{MaxPerKey: 3}, earlier: []Worker{states(rules{MaxPerKey: 2})}, now: []Worker{states(rules{})}},
 		"jobs are never kept for less":    {stored: rules{HoldMs: 2 * hour, DeadForMs: hour}, now: []Worker{states(rules{HoldMs: hour, DeadForMs: 2 * hour})}, want: rules{DeadForMs: 2 * hour}},
 		"some rules never change":         {now: []Worker{states(rules{PauseMs: hour, From: 1, Assigned: true})}},
 		"an unknown session only tightens": {

@@ -3,6 +3,7 @@ package leader
 import (
 	"bytes"
 	"crypto/sha256"
+	"iter"
 	"math"
 	"slices"
 	"strings"
@@ -46,12 +47,11 @@ type declarations struct {
 
 // claimants are the sessions of one group. All times are on the lease clock.
 type claimants struct {
-	claims      []*claim // oldest first
-	numDeclared uint32   // live sessions that have a claim
-	// A session without a claim has ended, and counts until unknownUntilMs. It keeps unique rules and schedules from being
-	// removed until keepUntilMs, even if the group has been without sessions since.
-	unknownUntilMs, keepUntilMs int64
-	dueMs                       int64 // when the group must be decided again
+	claims         []*claim // oldest first
+	numDeclared    uint32   // live sessions that have a claim
+	unknownUntilMs int64    // a session without a claim has ended, and counts until then
+	keepUntilMs    int64    // until then, a worker may appear that has a unique rule or a schedule, so none is removed
+	dueMs          int64    // when the group must be decided again
 }
 
 // claim is a declaration, which the workers of one deployment share.
@@ -150,8 +150,9 @@ func (dc *declarations) declare(o *request.Request) {
 		return
 	}
 	if !dc.add(c, r.Session, dc.NowMs()+int64(g.Rules.SessionTimeoutMs)) {
+		dc.tightenFor(o, &g, r.rules)
 		o.Reply(&protocol.DeclareAnswer{Overrides: []protocol.Override{{
-			Subject: "all", Why: "the broker has no memory for further declarations",
+			Subject: "all but stricter rules of the group", Why: "the broker has no memory for further declarations",
 		}}})
 		return
 	}
@@ -202,6 +203,9 @@ func (dc *declarations) add(c *claim, session uint64, untilMs int64) bool {
 		c.untilMs = max(c.untilMs, untilMs)
 		dc.decideAt(group, untilMs)
 		return true
+	}
+	if group.numDeclared == 0 { // after a time without workers, they start in any order
+		group.keepUntilMs = max(group.keepUntilMs, untilMs)
 	}
 	dc.withdraw(session, untilMs)
 	dc.bySession[session] = c
@@ -272,11 +276,16 @@ func (dc *declarations) hasUnknown(id uint32) bool {
 }
 
 // claimsOf returns the claims that decide the values of a group.
-func (dc *declarations) claimsOf(id uint32) []*claim {
-	if group := dc.byGroup[id]; group != nil {
-		return slices.DeleteFunc(slices.Clone(group.claims), func(c *claim) bool { return c.isPast })
+func (dc *declarations) claimsOf(id uint32) iter.Seq[*claim] {
+	return func(yield func(*claim) bool) {
+		if group := dc.byGroup[id]; group != nil {
+			for _, c := range group.claims {
+				if !c.isPast && !yield(c) {
+					return
+				}
+			}
+		}
 	}
-	return nil
 }
 
 func (dc *declarations) decideAt(group *claimants, ms int64) {
@@ -304,14 +313,13 @@ func (dc *declarations) decideAll(id uint32, group *claimants, nowMs int64) {
 	dc.EntriesHandled += 1 + len(group.claims)
 	var topics []string
 	times := []int64{group.unknownUntilMs, group.keepUntilMs}
-	for _, c := range slices.Clone(group.claims) {
-		if topics = append(topics, c.Topic); c.numSessions > 0 {
-			continue
-		}
-		if times = append(times, c.untilMs); c.untilMs <= nowMs {
-			dc.forget(group, c)
+	for _, c := range group.claims {
+		topics = append(topics, c.Topic)
+		if c.numSessions == 0 {
+			times = append(times, c.untilMs)
 		}
 	}
+	dc.forget(id, nowMs)
 	group.dueMs = math.MaxInt64
 	for _, ms := range times {
 		if ms > nowMs {
@@ -327,22 +335,30 @@ func (dc *declarations) decideAll(id uint32, group *claimants, nowMs int64) {
 	}
 }
 
-func (dc *declarations) forget(group *claimants, c *claim) {
-	isIt := func(other *claim) bool { return other == c }
-	group.claims = slices.DeleteFunc(group.claims, isIt)
-	if dc.byTopic[c.Topic] = slices.DeleteFunc(dc.byTopic[c.Topic], isIt); len(dc.byTopic[c.Topic]) == 0 {
-		delete(dc.byTopic, c.Topic)
+// forget removes the claims of a group that no longer count at nowMs.
+func (dc *declarations) forget(id uint32, nowMs int64) {
+	isOver := func(c *claim) bool { return c.key.group == id && c.numSessions == 0 && c.untilMs <= nowMs }
+	group, topics := dc.byGroup[id], map[string]bool{}
+	for _, c := range group.claims {
+		if isOver(c) {
+			delete(dc.byKey, c.key)
+			dc.bytes -= c.bytes
+			topics[c.Topic] = true
+		}
 	}
-	delete(dc.byKey, c.key)
-	dc.bytes -= c.bytes
+	group.claims = slices.DeleteFunc(group.claims, isOver)
+	for topic := range topics {
+		dc.byTopic[topic] = slices.DeleteFunc(dc.byTopic[topic], isOver)
+		if len(dc.byTopic[topic]) == 0 {
+			delete(dc.byTopic, topic)
+		}
+	}
 }
 
 // groupDeleted forgets a group, which has no sessions.
 func (dc *declarations) groupDeleted(id uint32) {
-	if group := dc.byGroup[id]; group != nil {
-		for _, c := range slices.Clone(group.claims) {
-			dc.forget(group, c)
-		}
+	if dc.byGroup[id] != nil {
+		dc.forget(id, math.MaxInt64)
 		delete(dc.byGroup, id)
 	}
 }

@@ -38,9 +38,13 @@ func (dc *declarations) decideRules(o *request.Request, id uint32) {
 	}
 }
 
+// workersOf returns the different declarations about a group's rules. The group may have an equal one for each of its topics.
 func (dc *declarations) workersOf(id uint32) (workers []declared.Worker) {
-	for _, c := range dc.claimsOf(id) {
-		workers = append(workers, c.rules)
+	isListed := map[declared.Worker]bool{}
+	for c := range dc.claimsOf(id) {
+		if !isListed[c.rules] {
+			workers, isListed[c.rules] = append(workers, c.rules), true
+		}
 	}
 	return workers
 }
@@ -71,7 +75,7 @@ func (dc *declarations) applyRules(o *request.Request, id uint32, workers []decl
 func (dc *declarations) checkLimits(o *request.Request, g *heartbeat.Group, stated *protocol.GroupRules) error {
 	rules, name := dc.rulesOf(g.ID), dc.State.Sessions.GroupName(g.ID)
 	right := request.Right{Action: protocol.MayManage, Of: protocol.NamesOfGroups, Name: name}
-	unseen := declared.Limits(stated, dc.State.Sessions.Stated(g.ID))
+	unseen := declared.Seen(dc.State.Sessions.Stated(g.ID)).OtherLimits(stated)
 	switch update := rules.NewLimits(&unseen); {
 	case g.Rules.Assigned, update == protocol.GroupRules{}:
 		return nil
@@ -82,18 +86,25 @@ func (dc *declarations) checkLimits(o *request.Request, g *heartbeat.Group, stat
 	return dc.Tx.Admit(node.NewState(node.SmallRecordBytes))
 }
 
-// stateRules serves STATE_RULES, with which a worker of version 0.11 declares its limits and the timeout of its tasks. The
-// values that a broker of that version has seen are not applied again, because an operator may have overridden them.
+// stateRules serves STATE_RULES, with which a worker of version 0.11 declares its limits and the timeout of its tasks. A
+// value that a broker of that version has seen is not applied again if an operator may have overridden it.
 func (dc *declarations) stateRules(o *request.Request, r *protocol.GroupRequest) {
 	o.Action = nil // applyRules logs a change
 	g, ok := dc.Group(o, r.Name)
 	if !ok || o.Refused(dc.admin.checkKeyPeriod(r.Rules.KeyRatePerMs)) || o.Refused(dc.checkLimits(o, &g, &r.Rules)) {
 		return
 	}
+	rules := dc.rulesOf(g.ID)
+	overridden := rules.MayHaveOverridden(dc.State.Sessions.Stated(g.ID))
 	w := declared.Worker{
-		Stated: declared.Limits(&r.Rules, dc.State.Sessions.Stated(g.ID)), Needs: protocol.GroupRules{MaxTotalMs: r.Rules.MaxTotalMs},
+		Stated: overridden.OtherLimits(&r.Rules), Needs: protocol.GroupRules{MaxTotalMs: r.Rules.MaxTotalMs},
 		MayChange: request.Right{Action: protocol.MayManage, Of: protocol.NamesOfGroups, Name: r.Name}.HeldBy(o.User),
 	}
+	dc.tightenFor(o, &g, w)
+}
+
+// tightenFor applies the safer values of a worker that has no claim.
+func (dc *declarations) tightenFor(o *request.Request, g *heartbeat.Group, w declared.Worker) {
 	dc.noteUnknown(g.ID, dc.NowMs()+int64(g.Rules.SessionTimeoutMs))
 	dc.applyRules(o, g.ID, append(dc.workersOf(g.ID), w), true)
 }
@@ -157,7 +168,7 @@ func (dc *declarations) withDeclaredTags(group uint32, topic string, filter []ui
 	if len(filter) == 0 || codec.IsUnsubscribed(filter) || dc.hasUndeclared(group) {
 		return filter, nil
 	}
-	for _, c := range dc.claimsOf(group) {
+	for c := range dc.claimsOf(group) {
 		if c.Topic != topic || !c.key.mayManageGroup {
 			continue
 		}

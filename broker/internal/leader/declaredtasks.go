@@ -11,6 +11,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/leader/schedules"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/broker/internal/tasks"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/internal/storage/actionlog"
@@ -48,22 +49,42 @@ func (dc *declarations) decideTasks(o *request.Request, topic string) {
 		return
 	}
 	t := topicClaims{declarations: dc, request: o, name: topic, id: dc.State.Topics.At(slot).ID, group: claims[0].key.group}
-	tasks := map[string]*taskClaims{}
+	t.watchOtherGroups(claims)
+	byTask := map[string]*taskClaims{}
 	for _, c := range claims {
 		t.hasUnknown = t.hasUnknown || dc.hasUnknown(c.key.group)
 		t.keepsAll = t.keepsAll || t.hasUnknown || dc.NowMs() < dc.byGroup[c.key.group].keepUntilMs
 		for _, rule := range c.Tasks {
-			if tasks[rule.Tag] == nil {
-				tasks[rule.Tag] = new(taskClaims)
+			if byTask[rule.Tag] == nil {
+				byTask[rule.Tag] = new(taskClaims)
 			}
-			tasks[rule.Tag].add(c, rule)
+			byTask[rule.Tag].add(c, rule)
 		}
 		dc.EntriesHandled += len(c.Tasks) / node.LooksPerEntry
 	}
 	stored := dc.schedules.OfTasks(t.id, topic)
-	for _, name := range slices.Sorted(maps.Keys(tasks)) {
-		t.decideUniqueRule(name, tasks[name])
-		t.decideSchedule(name, tasks[name], stored(name))
+	for _, name := range slices.Sorted(maps.Keys(byTask)) {
+		t.decideUniqueRule(name, byTask[name])
+		t.decideSchedule(name, byTask[name], stored(name))
+	}
+}
+
+// watchOtherGroups sets hasUnknown if a group without claims on the topic may have a worker with tasks, such as one of version
+// 0.11. The end of that worker does not concern the groups with claims, so one of them looks again after a session timeout.
+func (t *topicClaims) watchOtherGroups(claims []*claim) {
+	for _, slot := range t.State.Leases.SubsOf(t.id) {
+		other, _ := t.State.Sessions.GroupByID(t.State.Leases.At(slot).Group)
+		if other.Live == 0 || !t.hasUndeclared(other.ID) || slices.ContainsFunc(claims, func(c *claim) bool { return c.key.group == other.ID }) {
+			continue
+		}
+		mayReconnect := t.NowMs() < t.ledAtMs+int64(other.Rules.SessionTimeoutMs)
+		if mayReconnect || t.Tasks.HasWorkers(tasks.Key{Group: other.ID, Topic: t.id}) {
+			group, timeoutMs := t.byGroup[t.group], int64(other.Rules.SessionTimeoutMs)
+			t.hasUnknown = true
+			group.keepUntilMs = max(group.keepUntilMs, t.NowMs()+2*timeoutMs) // the worker may end just before the next look
+			t.decideAt(group, t.NowMs()+timeoutMs)
+			return
+		}
 	}
 }
 

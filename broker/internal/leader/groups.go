@@ -136,6 +136,7 @@ func (ad *admin) changeRules(o *request.Request, r *protocol.GroupRequest, named
 	}
 	ad.replaceRules(&g, rules, r.Rules.Names())
 	sources := ad.rulesOf(g.ID)
+	sources.RememberSeen(ad.State.Sessions.Stated(g.ID))
 	sources.Name(named, r.Rules.Names())
 	if rec := ad.sourcesRecord(g.ID, &sources); rec != nil {
 		ad.Tx.Append(rec)
