@@ -1,5 +1,7 @@
 """Batch handlers. A wait of an hour makes a test independent of when its jobs arrive."""
 
+from itertools import takewhile
+
 import pytest
 from conftest import PATIENCE, both_kinds, code_blocks, wait_for
 
@@ -179,6 +181,30 @@ def test_a_cancellation_marks_only_its_own_job_in_a_test():
         cancelled, other = app.send_batch("t", ["a", "b"])
         queue.drain()
         assert (app.status(cancelled).state, app.wait(other).json()) == ("cancelled", 1)
+
+
+@pytest.mark.parametrize(
+    ("entries_of", "attempts"),
+    [
+        (lambda jobs: [None for job in jobs if not job.cancelled], [2, 2]),
+        (lambda jobs: dict.fromkeys(takewhile(lambda job: not job.cancelled, jobs)), [1, 2]),
+    ],
+    ids=["a list that skips it", "a dict that ends at it"],
+)
+def test_a_job_without_an_entry_counts_no_failure_if_another_was_cancelled(entries_of, attempts):
+    app = leasemq.App()
+
+    @app.batch_handler("t", group="g", size=3, max_failures=1)
+    def handle(jobs):
+        if len(jobs) == 3:
+            app.cancel(jobs[1].id)
+        return entries_of(jobs)
+
+    with inline(app, raise_errors=False) as queue:
+        first, _, last = app.send_batch("t", ["first", "cancelled", "last"])
+        queue.drain()
+        queue.drain(delayed=True)
+        assert [(x.state, x.attempt) for x in map(app.status, (first, last))] == [("done", n) for n in attempts]
 
 
 def test_a_list_of_results_stops_the_worker_and_counts_no_failure(project, sender, read_stderr):

@@ -132,6 +132,21 @@ def test_a_batch_is_one_span_and_keeps_other_contexts():
     assert process.attributes["error.type"] == "leasemq.Reject"
 
 
+def test_a_batch_that_skips_a_cancelled_job_has_no_error():
+    traced = Traced()
+
+    @traced.app.batch_handler("t", group="g", size=2)
+    def handle(jobs):
+        traced.app.cancel(jobs[0].id)
+        return {job: None for job in jobs if not job.cancelled}
+
+    with inline(traced.app) as queue:
+        traced.app.send_batch("t", ["cancelled", "other"])
+        queue.drain()
+    (process,) = traced.spans("process t")
+    assert "error.type" not in process.attributes
+
+
 def test_a_refused_send_has_the_status_of_the_broker(broker):
     traced = Traced(addr=broker.addr, timeout=PATIENCE)
     with traced.app:

@@ -165,6 +165,8 @@ def _message_attributes(id: str, queue: int | None) -> dict[str, str | int]:
 def _record_outcomes(span: Span, attempts: list[Attempt], raised: BaseException | None, is_batch: bool) -> None:
     """Gives the span the error of the first job that has failed, was rejected or was returned."""
     for attempt in attempts:
+        if attempt.is_withdrawn and not attempt.cause:  # its batch has continued
+            continue
         error = raised or attempt.returned_error
         outcome = attempt.outcome_name(error)
         if not is_batch:

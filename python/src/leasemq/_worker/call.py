@@ -12,7 +12,7 @@ import sys
 import threading
 import time
 import traceback
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
@@ -47,8 +47,8 @@ _TASK_ADVICE = (
 )
 _ARGUMENTS_ADVICE = "Otherwise, the sender's arguments do not fit the task: correct the sender, and cancel the job"
 
-_RETURNED_NONE = (
-    "a batch handler has seen a cancelled job and returned None, so the other jobs run again."
+_LACKS_ENTRIES = (
+    "a batch handler has seen a cancelled job and has not returned an entry for each other job, so those run again."
     " If they are done, return a dict from each of them to its entry"
 )
 
@@ -139,6 +139,10 @@ class Attempt(Link):
                 attempt.stop("cancelled")
         else:
             self._channel.write({"type": "progress", "job": self.number, "note": "", "batch_continues": True})
+
+    def cut_short(self) -> BaseException:
+        """Returns the entry of a job that its batch has left unfinished after a cancellation."""
+        return Cancelled(self.cause) if self.cause else Postpone(0)
 
     def _name(self) -> str:
         return f"attempt {self.job.attempt} of job {self.job.id}" + (f" of {self.task}" if self.task else "")
@@ -391,6 +395,8 @@ class Call:
                 ending.clear()
         if isinstance(self._argument, list):
             jobs = [attempt.job for attempt in self.attempts]
+            if isinstance(ending.result, Mapping) and any(a.noticed for a in self.attempts):  # it may have ended early
+                ending.result = {a.job: ending.result.get(a.job, a.cut_short()) for a in self.attempts}
             ending.result = arrange(ending.result, jobs, self._argument, self.subscription.stores_result)
             for i, attempt in enumerate(self.attempts):
                 attempt.returned_error = entry if isinstance(entry := self.result(ending, i), BaseException) else None
@@ -404,12 +410,13 @@ class Call:
         has_cause = any(a.cause for a in self.attempts)
         was_told = has_cause or any(a.is_withdrawn for a in self.attempts)
         stopped = isinstance(error, Cancelled | asyncio.CancelledError) and was_told
-        gave_up = result is None and error is None and any(a.noticed for a in self.attempts)
+        is_short = isinstance(result, list | tuple) and len(result) < len(self.attempts)
+        gave_up = (result is None or is_short) and error is None and any(a.noticed for a in self.attempts)
         if gave_up and not has_cause:
-            _log_error(logging.WARNING, None, _RETURNED_NONE, log=_worker_log)
+            _log_error(logging.WARNING, None, _LACKS_ENTRIES, log=_worker_log)
         if stopped or gave_up or self.interrupted:
             # The batch was cut short for some jobs. The others are released without a failure.
-            return [Cancelled(attempt.cause) if attempt.cause else Postpone(0) for attempt in self.attempts]
+            return [attempt.cut_short() for attempt in self.attempts]
         count = len(self.attempts)
         if error is not None and count > 1 and not isinstance(error, Postpone | Retry):
             _log_error(logging.WARNING, error, "a batch of %d jobs failed; each of them runs again by itself", count)
