@@ -105,7 +105,8 @@ type ConsumerOptions struct {
 	// can overlap with the next attempt.
 	//
 	// A will needs Linux and the default Options.Dialer. Where it is unsupported or refused, the client logs a warning,
-	// and the consumer has a CloseGrace of 700 ms instead. A positive CloseGrace also turns the will off.
+	// and the consumer has a CloseGrace of 700 ms instead. A client that is behind a proxy and cannot have a will has only
+	// the session timeout. A positive CloseGrace also turns the will off.
 	NoWill bool
 
 	// CloseGrace speeds up the hand-over after a crash. The broker ends the session when its connection has been closed

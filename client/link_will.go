@@ -68,6 +68,12 @@ func (w *will) obstacle() string {
 	return ""
 }
 
+// isImpossibleBehindProxy reports whether the client can never have a will, and its connection leads through a proxy. No
+// close grace replaces the will then, because each restart of the proxy would cost the handlers their jobs.
+func (w *will) isImpossibleBehindProxy() bool {
+	return (!cork.Supported() || w.link.resolver.lookup == nil) && w.link.route().behindProxy
+}
+
 // isReliedOn reports whether the will replaces the close grace. It stays true while the link reconnects.
 func (w *will) isReliedOn() bool { return w.isUsable() && w.hasWorked.Load() }
 

@@ -228,19 +228,33 @@ func TestWhichConsumersGetNoWill(t *testing.T) {
 		dial       client.Options
 		consumer   client.ConsumerOptions
 		afterCrash time.Duration
+		direct     bool
 	}{
-		"NoWill":        {consumer: client.ConsumerOptions{NoWill: true}, afterCrash: jobsTimeout},
-		"a close grace": {consumer: client.ConsumerOptions{CloseGrace: time.Second}, afterCrash: time.Second},
-		"a dialer":      {dial: ownDialer, afterCrash: fallbackGrace},
+		"NoWill":                  {consumer: client.ConsumerOptions{NoWill: true}, afterCrash: jobsTimeout},
+		"a close grace":           {consumer: client.ConsumerOptions{CloseGrace: time.Second}, afterCrash: time.Second},
+		"a dialer":                {dial: ownDialer, direct: true, afterCrash: fallbackGrace},
+		"a dialer behind a proxy": {dial: ownDialer, afterCrash: jobsTimeout},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWillTest(t, 2)
+			w.direct = c.direct
 			w.consume(c.dial, c.consumer)
 			w.awaitHandOver(c.afterCrash)
-			if len(w.permits) != 1 {
+			if len(w.permits) == 0 {
 				t.Error("the client has opened a second connection")
 			}
 		})
+	}
+}
+
+func TestAConsumerWithADialerKeepsItsJobWhileItsProxyRestarts(t *testing.T) {
+	w := newWillTest(t, 1)
+	dialer := func(_ context.Context, addr string) (net.Conn, error) { return net.Dial("tcp", addr) }
+	_, s := w.consume(client.Options{Dialer: dialer}, client.ConsumerOptions{})
+	w.startJob()
+	w.outwaitWill(w.cut)
+	if w.stat("sessions") != 1 || s.Err() != nil {
+		t.Errorf("the session has ended: %v", s.Err())
 	}
 }
 

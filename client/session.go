@@ -192,7 +192,7 @@ func (c *Client) Register(ctx context.Context, group string, o RegisterOptions) 
 	}
 	s := newSession(c, &request, answer, sentAt)
 	s.outage, s.ownedByConsumer, s.grace, s.isShared = o.OnOutage, o.ownedByConsumer, o.CloseGrace, o.Shared
-	if o.will && s.grace == 0 {
+	if o.will && s.grace == 0 && !c.link.will.isImpossibleBehindProxy() {
 		s.wantsWill, s.grace = true, willGrace
 	}
 	if s.grace > 0 && c.link.cluster.Load() {
