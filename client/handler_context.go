@@ -27,7 +27,14 @@ type cancelState struct {
 var endedUnused = &cancelState{cause: context.Canceled}
 
 // handlerCall is a running call of a handler.
-type handlerCall interface{ deliveries() []*Delivery }
+type handlerCall interface {
+	deliveries() []*Delivery
+	// sendFailuresBefore returns the value of numSendFailures at the start of the call.
+	sendFailuresBefore() uint64
+}
+
+// sendFailuresKey is the key under which a running handler's context has handlerCall.sendFailuresBefore.
+type sendFailuresKey struct{}
 
 // deliveriesKey is the key under which a handler's context has the []*Delivery of its call, for OutcomesOf.
 type deliveriesKey struct{}
@@ -107,19 +114,30 @@ func (c *workContext) Err() error {
 
 // Value uses the underlying context, which is how context.Cause and derived contexts find it.
 func (c *workContext) Value(key any) any {
-	_, wantsBatch := key.(batchKey)
-	if _, ok := key.(deliveriesKey); !ok && !wantsBatch {
-		return c.make().Value(key)
+	switch key.(type) {
+	case deliveriesKey, batchKey, sendFailuresKey:
+		return c.valueOfCall(key)
 	}
+	return c.make().Value(key)
+}
+
+// valueOfCall returns nil once the handler has returned.
+func (c *workContext) valueOfCall(key any) any {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if w, ok := c.call.(*work); ok && wantsBatch {
-		return w.batch
-	}
-	if c.call == nil || wantsBatch {
+	if c.call == nil {
 		return nil
 	}
-	return c.call.deliveries()
+	switch key.(type) {
+	case deliveriesKey:
+		return c.call.deliveries()
+	case sendFailuresKey:
+		return c.call.sendFailuresBefore()
+	}
+	if w, ok := c.call.(*work); ok {
+		return w.batch
+	}
+	return nil
 }
 
 func (c *workContext) String() string { return "leasemq: context of a handler" }

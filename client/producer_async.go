@@ -42,7 +42,9 @@ type async struct {
 	unanswered int           // batches that are gathering or in flight
 	unchecked  sendFailures  // since the last Flush
 	unheard    sendFailures  // those among them that had no callback; asyncSends.dropped includes them
-	flushedErr error         // the first failure that a Flush has reported
+	// lastErr is the latest failure of a message outside a group, and lastErrNumber is its value of numSendFailures.
+	lastErr       error
+	lastErrNumber uint64
 }
 
 // asyncEntry says who gets the result of one message.
@@ -343,9 +345,12 @@ func (p *Producer) logUnsent(topic string, err error) {
 // Flush sends the queued messages, and waits until all earlier calls of SendAsync have their results and their
 // callbacks have returned. Do not call it from a callback.
 //
-// Flush fails if any message of Producer.SendAsync has ever failed, with or without a callback, because it cannot know whose
-// message that was. The error wraps the first failure since the previous Flush, if there is one. Use a SendGroup if the
-// producer is shared, or if it must go on after a failure.
+// Flush fails if a message of Producer.SendAsync has failed since the previous Flush, with or without a callback. The error
+// states their number, and wraps the first failure.
+//
+// Flush cannot know whose message that was, so later calls fail too. Only a call with the context of a handler that has
+// started after the failure ignores it. Use a SendGroup if the producer is shared, or if code outside a handler must
+// go on after a failure.
 func (p *Producer) Flush(ctx context.Context) error {
 	a := &p.async
 	a.mu.Lock()
@@ -356,7 +361,7 @@ func (p *Producer) Flush(ctx context.Context) error {
 	a.mu.Unlock()
 	select {
 	case <-f.done:
-		return p.takeFailures()
+		return p.takeFailures(ctx)
 	case <-ctx.Done():
 	}
 	a.mu.Lock()

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +12,10 @@ import (
 
 	"github.com/leasemq/leasemq/protocol"
 )
+
+// numSendFailures counts the failures of Producer.SendAsync in this process, because a handler can use a producer of any
+// client. It tells whether a failure came before the start of a handler, which two readings of a clock cannot always do.
+var numSendFailures atomic.Uint64
 
 // sendFailures counts the messages of SendAsync that were not confirmed.
 type sendFailures struct {
@@ -52,6 +55,7 @@ func (p *Producer) noteFailures(b *asyncBatch) {
 		}
 		if !entry.isGrouped {
 			p.async.unchecked.add(r.Err)
+			p.async.lastErr, p.async.lastErrNumber = r.Err, numSendFailures.Add(1)
 		}
 		switch sends := &p.link.asyncSends; {
 		case sends.closing.Load():
@@ -69,7 +73,8 @@ func (p *Producer) noteUnheard(err error) {
 }
 
 // takeFailures returns the error of Flush. Close does not report these failures again.
-func (p *Producer) takeFailures() error {
+func (p *Producer) takeFailures(ctx context.Context) error {
+	numBeforeCaller, _ := ctx.Value(sendFailuresKey{}).(uint64) // 0 outside a handler
 	a := &p.async
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -78,12 +83,11 @@ func (p *Producer) takeFailures() error {
 		p.link.asyncSends.forget(a.unheard)
 	}
 	a.unchecked, a.unheard = sendFailures{}, sendFailures{}
-	if failed.count == 0 && a.flushedErr != nil {
+	if failed.count == 0 && a.lastErrNumber > numBeforeCaller {
 		// The failure is not wrapped, or a caller that sends again after it would store its messages without end.
-		return fmt.Errorf("leasemq: Flush keeps failing after a failed send, because that message may be the caller's; "+
-			"use Producer.NewSendGroup to wait for your own messages. The send failed with: %v", a.flushedErr)
+		return fmt.Errorf("leasemq: Flush fails because an earlier send of this producer has failed, which may be the caller's; "+
+			"send through Producer.NewSendGroup, and call its Wait instead. The send failed with: %v", a.lastErr)
 	}
-	a.flushedErr = cmp.Or(a.flushedErr, failed.first)
 	return failed.err()
 }
 

@@ -76,3 +76,56 @@ func TestASendGroupWaitsOnlyForItsOwnSends(t *testing.T) {
 		}
 	})
 }
+
+// flushingHandler sends a message to the topic that its job names. It then calls meanwhile, and reports the result
+// of Flush.
+func flushingHandler(p *client.Producer, meanwhile func(topic string), flushed chan<- error) client.Handler {
+	return func(ctx context.Context, d *client.Delivery) error {
+		body, err := d.Body()
+		if err == nil {
+			err = p.SendAsync(ctx, &client.Message{Topic: string(body)}, nil)
+		}
+		meanwhile(string(body))
+		ctx, cancel := context.WithTimeout(ctx, time.Hour)
+		defer cancel()
+		flushed <- errors.Join(err, p.Flush(ctx))
+		return nil
+	}
+}
+
+func TestARefusedSendFailsTheFlushOfItsHandlerButNotThatOfALaterOne(t *testing.T) {
+	for _, isAssigned := range []bool{false, true} {
+		inHouse(t, func(t *testing.T, h *house) {
+			c, _ := h.process()
+			defer c.Close()
+			h.send(c, "sent", 1)
+			p, flushed := c.Producer(client.ProducerOptions{}), make(chan error)
+			handler := flushingHandler(p, func(topic string) {
+				if topic == "missing" && !errors.Is(p.Flush(t.Context()), client.ErrTopicNotFound) {
+					t.Error("another caller of Flush has not seen the failure")
+				}
+			}, flushed)
+			ctx, stop := context.WithCancel(t.Context())
+			var running sync.WaitGroup
+			defer running.Wait()
+			defer stop()
+			running.Go(func() {
+				consumer := c.Consumer("g", "jobs", client.ConsumerOptions{Create: true})
+				if isAssigned {
+					consumer.RunAssigned(ctx, handler)
+				} else {
+					consumer.Run(ctx, handler)
+				}
+			})
+			jobs := c.Producer(client.ProducerOptions{Create: true})
+			for _, topic := range []string{"sent", "missing", "sent", "missing", "sent"} {
+				if _, err := jobs.Send(ctx, &client.Message{Topic: "jobs", Body: []byte(topic)}); err != nil {
+					t.Fatal(err)
+				}
+				if err := <-flushed; (err != nil) != (topic == "missing") {
+					t.Errorf("assigned: %t; after a send to %q, Flush returns %v", isAssigned, topic, err)
+				}
+			}
+		})
+	}
+}
