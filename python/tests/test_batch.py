@@ -217,7 +217,7 @@ def test_a_list_of_results_stops_the_worker_and_counts_no_failure(project, sende
     """)
     sent = sender.send_batch("t", ["Roberta", "Ada"])
     assert project.start("--until-empty").wait(PATIENCE) == 1
-    assert "dict(zip(jobs, results))" in read_stderr()
+    assert "{job: compute(job) for job in jobs}" in read_stderr()
     assert ([sender.status(job).state for job in sent], project.notes()) == (["ready"] * 2, ["called"])
 
 

@@ -20,7 +20,8 @@ class ListOfResults(TypeError):
     def __init__(self) -> None:
         super().__init__(
             "a batch handler has returned its results in a list, whose order may not be that of its jobs:"
-            " return a dict from each job to its result, as in dict(zip(jobs, results))"
+            " return a dict from each job to its result, as in {job: compute(job) for job in jobs}."
+            " Use dict(zip(jobs, results)) only with a list of jobs that has the order of the results"
         )
 
 
