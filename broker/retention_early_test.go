@@ -148,7 +148,13 @@ func TestEarlyDeletionWaitsForAConnectedStandby(t *testing.T) {
 	if p.idleFor(20); p.removed() > 0 || !strings.Contains(p.refusalOfSend(p.c), "a standby that is behind") {
 		t.Fatalf("%d segments were deleted, and the refusal is %q", p.removed(), p.refusalOfSend(p.c))
 	}
-	p.idleFor(40) // the standby is gone
+	for range 2 { // the second restart comes a minute after the standby's last request
+		p.reopen()
+		if p.idleFor(40); p.removed() > 0 {
+			t.Fatalf("%d segments were deleted before the standby could connect again", p.removed())
+		}
+	}
+	p.idleFor(20) // the standby is gone
 	p.wantSendsToResume()
 }
 

@@ -21,7 +21,7 @@ const (
 	maxReports = sites.MaxStandbys
 	// reportLifetime is how long the metrics cover a standby that has fallen silent.
 	reportLifetime = time.Hour
-	// connectedFor is how long a standby counts as connected after a request. It bridges a restart of either side.
+	// connectedFor is how long a standby counts as connected after a request, or after this node has begun to lead.
 	connectedFor = time.Minute
 )
 
@@ -41,6 +41,8 @@ type Standbys struct {
 
 	mu      sync.Mutex // taken after the journal lock
 	reports map[uint64]report
+	// inheritedAt is when this leader took over the standbys of the previous one, on the monotonic clock.
+	inheritedAt time.Duration
 }
 
 // report is what a standby has said in its last request.
@@ -60,7 +62,8 @@ func NewStandbys(nd *node.Node, onHandOver func()) *Standbys {
 func (sb *Standbys) expect(id uint64, silence time.Duration, stored uint64) {
 	sb.mu.Lock()
 	defer sb.mu.Unlock()
-	at := sb.Clock.Mono() - silence
+	sb.inheritedAt = sb.Clock.Mono()
+	at := sb.inheritedAt - silence
 	sb.reports[id] = report{at: at, stored: stored, isInherited: true}
 	sb.HasStandbyUntil.Store(max(sb.HasStandbyUntil.Load(), int64(at+reportLifetime)))
 }
@@ -102,6 +105,9 @@ func (sb *Standbys) ConnectedLack(end uint64) bool {
 	for _, x := range sb.reports {
 		// A standby continues from its last record, so it needs a segment until it has a record of the next one.
 		canContinue := x.stored+mmaplog.FirstPosition >= sb.Log.First()
+		if x.isInherited { // it has had no chance to connect, and its position is only a lower bound
+			x.at, canContinue = sb.inheritedAt, true
+		}
 		if sb.Clock.Mono()-x.at <= connectedFor && canContinue && x.stored <= end+mmaplog.FirstPosition {
 			return true
 		}
