@@ -60,13 +60,16 @@ func TestAnOldLogContinuesInItsSegmentAfterAFormatRecord(t *testing.T) {
 	}
 }
 
-func TestALogOfTheNewestFormatGetsNoFormatRecord(t *testing.T) {
+func TestALogGetsTheFormatRecordOnlyAtItsFirstStart(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(*Options){
 		"new":      func(*Options) {},
 		"upgraded": func(o *Options) { unpack(t, "version2.tar.gz", o.Dir) },
 	} {
 		r := newRig(t, change)
+		if got := r.e.node.State.Format(); got != newestFormat {
+			t.Errorf("the state of the %s directory has format %d", name, got)
+		}
 		r.restart()
 		r.dial().sendBodies("orders", "x")
 		r.commit()

@@ -172,3 +172,14 @@ func TestNoRuleOfATagShortensTheWindowOfAGeneratedKey(t *testing.T) {
 		}
 	}
 }
+
+func TestNoRuleThatAWorkerDeclaresShortensTheWindowOfAGeneratedKey(t *testing.T) {
+	f := newDeployment(t, func(*Options) {})
+	f.start(f.code(protocol.GroupRules{}, protocol.UniqueRule{ForMs: 1000}, 0))
+	row := codec.Message{Tag: "t", UniqueKey: "token", Properties: []codec.Property{{Name: codec.PropertyGeneratedKey, Value: "token"}}}
+	first := f.c.send("jobs", row)[0].MessageID
+	f.advance(5 * time.Second)
+	if f.c.send("jobs", row)[0].MessageID != first {
+		t.Error("the row has become a second job")
+	}
+}

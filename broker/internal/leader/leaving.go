@@ -120,17 +120,9 @@ func (ss *sessions) interruptRelease(s *heartbeat.Session, sub uint32, x *codec.
 
 // makeLoss turns x into a change that ends the attempt m as a session loss.
 func (ss *sessions) makeLoss(s *heartbeat.Session, m codec.Attempted, x *codec.ChangeEntry) {
-	ss.prepareLoss(m)
 	x.Kind, x.AtMs = codec.ChangeLost, ss.readyMs(m, ss.Lease.Now())
 	if ss.leases.loseAttempt(s, m, ss.granted(m).Losses) {
 		x.AtMs = codec.DeadAtMs
-	}
-}
-
-// prepareLoss precedes a record that counts a session loss of m, whose effect can depend on lease.LoneLossesFormat.
-func (ss *sessions) prepareLoss(m codec.Attempted) {
-	if ss.State.Format() < lease.LoneLossesFormat && ss.granted(m).Losses >= lease.SuspectLosses {
-		ss.TryWrite(spareRecord, (*journal.Tx).RecordFormat)
 	}
 }
 
@@ -176,7 +168,6 @@ func (ss *sessions) interruptCrashed(live *heartbeat.Live, m codec.Attempted) (i
 	if hasStoppedWithBroker {
 		return ss.releaseUncounted(live, m, codec.ChangeExcused, brokerStoppedText)
 	}
-	ss.prepareLoss(m)
 	if ss.granted(m).Checkpoint != 0 { // progress clears its losses, so only the wait can slow such a job down
 		ss.noteInterruption(live.ID, m)
 	}

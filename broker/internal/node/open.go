@@ -229,18 +229,15 @@ func (nd *Node) Start(first func()) error {
 	return nd.Err()
 }
 
-// beginFormat gives an old log the format in which this node writes. It must precede every other write. The log
-// of a new cluster needs the record too, because its segments have an older version.
+// beginFormat gives the log the format in which this node writes. It must precede every other write. A new log needs the
+// record too, because some rules of the state depend on it.
 func (nd *Node) beginFormat(isNew bool) (err error) {
 	format, before := uint32(codec.NewestFormat), nd.Journal.Format()
 	if q := nd.Options.Quorum; q != nil {
 		format = q.BaseFormat()
 	}
-	if before >= format {
-		return nil
-	}
-	nd.Hold(func(tx *journal.Tx) { err = tx.RaiseFormat(format) })
-	if err == nil && !isNew {
+	nd.Hold(func(tx *journal.Tx) { err = tx.RaiseFormat(max(format, before)) })
+	if err == nil && !isNew && before < format {
 		nd.Logger.Info("the log was upgraded to a new format version: older releases cannot open this directory",
 			"version", format, "before", before)
 	}

@@ -9,7 +9,6 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -50,7 +49,7 @@ func (sd *Sender) NoteStatedTime(topic string, forMs uint32, isNew bool) {
 // UniqueRulesLogBytes returns the most that a PUT_UNIQUE_RULES appends.
 func UniqueRulesLogBytes(body []byte) int {
 	const perRecord = codec.HeaderBytes + 16 + codec.Align
-	return journal.FormatRecordBytes + len(body) + min(len(body)/2, 2*protocol.MaxPutUniqueRules)*perRecord
+	return len(body) + min(len(body)/2, 2*protocol.MaxPutUniqueRules)*perRecord
 }
 
 // PutUniqueRules decides a PUT_UNIQUE_RULES.
@@ -81,7 +80,6 @@ func (sd *Sender) PutUniqueRules(o *request.Request, r *protocol.PutUniqueRulesR
 	if len(records) == 0 || o.Refused(cmp.Or(sd.AdmitUniqueRules(id, r.Topic, added), sd.Tx.Admit(node.NewState(o.Reserved)))) {
 		return
 	}
-	sd.Tx.RecordFormat() // it decides how the rules apply to generated keys
 	for i := range records {
 		sd.Tx.Append(&records[i])
 	}
