@@ -133,7 +133,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: bad}
             exp_annotations:
-              summary: At the current rate, the disk will have no room for messages within a day.
+              summary: At the current rate, the disk will be full within a day, and the broker will delete finished messages early or refuse sends.
               command: leasemq group list
               runbook: docs/storage.md#when-the-disk-is-full
 

@@ -59,7 +59,7 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: At the current rate, the disk will have no room for messages within a day.
+          summary: At the current rate, the disk will be full within a day, and the broker will delete finished messages early or refuse sends.
           command: leasemq group list
           runbook: docs/storage.md#when-the-disk-is-full
       # These two fire when one backlog keeps more log than the disk has left.
