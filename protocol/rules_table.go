@@ -88,6 +88,10 @@ const (
 	EndPause     uint64 = 1<<64 - 2
 )
 
+// HoldOfPop is the HoldMs of a group that "leasemq pop" has created. It lasts a week, and the further millisecond tells it from
+// an operator's hold. When it ends, the group counts as absent.
+const HoldOfPop = 7*24*60*60*1000 + 1
+
 // HoldForever in HoldMs keeps a group's unfinished messages however long it has no session. In DeadForMs, it keeps dead
 // letters until they are retried or dropped.
 const HoldForever uint64 = 1<<64 - 1
@@ -193,7 +197,7 @@ var Rules = []Rule{
 	},
 	{
 		Number: 12, Name: "max session losses", Flag: "max-session-losses", Unit: Count, Default: 3, Least: 1, Most: math.MaxUint8, Unlimited: math.MaxUint8, Named: true,
-		Meaning:   "number of lost sessions that makes a job dead",
+		Meaning:   "number of lost sessions that makes a job dead (above 2, only those in which it ran alone)",
 		ruleField: numberField(func(r *GroupRules) *uint8 { return &r.MaxSessionLosses }),
 	},
 	{
@@ -384,6 +388,14 @@ func (x *Rule) Text(value uint64) string {
 		return TextOfMs(value)
 	}
 	return strconv.FormatUint(value, 10)
+}
+
+// Shown is Text for a table of a group's rules. No flag accepts what it adds.
+func (x *Rule) Shown(value uint64) string {
+	if x.Flag == "hold" && value == HoldOfPop {
+		return x.Text(HoldOfPop-1) + ", until a worker joins"
+	}
+	return x.Text(value)
 }
 
 func (x *Rule) textOfMoment(ms uint64) string {

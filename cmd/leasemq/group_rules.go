@@ -286,7 +286,7 @@ func (s *rulesShown) text(w io.Writer) {
 	r := (*protocol.GroupRules)(s)
 	for i := range protocol.Rules {
 		x := &protocol.Rules[i]
-		label, text := strings.ReplaceAll(x.Flag, "-", " "), x.Text(x.Get(r))
+		label, text := strings.ReplaceAll(x.Flag, "-", " "), x.Shown(x.Get(r))
 		switch v := x.Get(r); {
 		case x.Flag == "":
 			continue

@@ -180,6 +180,9 @@ func TestOnlyPopGivesANewGroupAHold(t *testing.T) {
 				t.Errorf("group %s: %s", group, shown)
 			}
 		}
+		if shown := at(t, b, "", "group", "show", "popped").stdout; !strings.Contains(shown, "168h0m0s, until a worker joins") {
+			t.Errorf("the group that pop has created is shown as:\n%s", shown)
+		}
 		isHeld := func() bool {
 			return strings.Contains(at(t, b, "", "group", "show", "-o", "json", "popped").stdout, `"hold_ms":604800001`)
 		}

@@ -11,14 +11,10 @@ import (
 // ReadByBroadcast in Topic.ReadUpTo says that broadcasting consumers read the topic. They keep no message.
 const ReadByBroadcast = math.MaxUint64
 
-// HoldOfPop is the hold, in milliseconds, of a group that "leasemq pop" has created. It lasts a week, and the further
-// millisecond tells it from an operator's hold. When it ends, the group counts as absent.
-const HoldOfPop = 7*24*60*60*1000 + 1
-
-// HasHoldOfPop reports whether the group of the subscription in a slot has HoldOfPop.
+// HasHoldOfPop reports whether the group of the subscription in a slot has protocol.HoldOfPop.
 func (st *State) HasHoldOfPop(subSlot uint32) bool {
 	g, _ := st.Sessions.GroupByID(st.Leases.At(subSlot).Group)
-	return g.Rules.HoldMs == HoldOfPop
+	return g.Rules.HoldMs == protocol.HoldOfPop
 }
 
 // AwaitsGroup reports whether the messages of the topic with that id must be kept for its first group.

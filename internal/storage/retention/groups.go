@@ -21,7 +21,7 @@ func graceMs(holdMs int64) int64 { return min(holdMs/7, IdleGraceMs) }
 type idleWarning struct{ idleMs, atMs int64 }
 
 // holdsData reports whether retention must keep the unfinished and unread messages of the subscription in slot. A group
-// whose state.HoldOfPop has ended counts as absent, so a topic with only such groups keeps them for its first group.
+// whose protocol.HoldOfPop has ended counts as absent, so a topic with only such groups keeps them for its first group.
 func (r *Retention) holdsData(tx *journal.Tx, slot uint32) bool {
 	st, sub := tx.State, tx.State.Leases.At(slot)
 	if r.isWithinHold(tx, sub.Group) {

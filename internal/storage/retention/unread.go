@@ -10,6 +10,7 @@ import (
 	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/storage/reindex"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // This file handles the segment's unread messages, which a group has not received yet. If they are few, the segment
@@ -106,7 +107,7 @@ func (s *segment) appendUnread(tx *journal.Tx, runs []unreadRun, q state.QueueNa
 		if next := tx.State.Leases.Position(slot, q.Queue).Next; next < end && s.r.holdsData(tx, slot) {
 			g, _ := tx.State.Sessions.GroupByID(sub.Group)
 			u := unreadRun{QueueName: q, sub: sub.ID, group: sub.Group, from: next, end: end}
-			u.inPlace = g.Rules.Assigned || g.Rules.HoldMs == state.HoldOfPop
+			u.inPlace = g.Rules.Assigned || g.Rules.HoldMs == protocol.HoldOfPop
 			if !u.inPlace {
 				u.filter = slices.Clone(tx.State.Leases.Filter(slot))
 			}
