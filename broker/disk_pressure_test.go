@@ -622,3 +622,33 @@ func workOffRandomLoad(t *testing.T, random *rand.Rand) {
 	p.wantDrained("t")
 	p.wantSendsToResume()
 }
+
+func TestDelayedMessagesThatFillOverHalfOfTheDiskRefuseNoSend(t *testing.T) {
+	t.Parallel()
+	const diskBytes = 40 * pressureSegment
+	p := newPressureRig(t, diskBytes, 0)
+	p.c.createTopic("reminders", 1)
+	for p.e.Log().Appended() < diskBytes/2 {
+		p.send("reminders", jobsPerRound, pressureJob{body: earlyJobBytes, delay: 100 * time.Hour})
+	}
+	for range diskBytes / (jobsPerRound * earlyJobBytes) {
+		if !p.finishRound(earlyJob) {
+			t.Fatalf("a send was refused, with the log held by %q", p.e.leader().Retention.Held())
+		}
+	}
+}
+
+func TestRefusalNamesABackupThatKeepsFinishedJobs(t *testing.T) {
+	t.Parallel()
+	p := newPressureRig(t, earlyDisk, 0)
+	p.finishRounds(earlyDisk/2, earlyJob)
+	backup := p.c.beginBackup().Backup
+	for p.finishRound(earlyJob) {
+		p.c.call(protocol.OpReadBackup, 0, &protocol.ReadBackupRequest{Backup: backup, Of: protocol.BackupLog, Length: 1}) // keeps it open
+	}
+	if why := p.refusalOfSend(p.c); !strings.Contains(why, "kept for a backup") {
+		t.Fatalf("the refusal is %q", why)
+	}
+	p.c.ok(protocol.OpEndBackup, 0, &protocol.EndBackupRequest{Backup: backup}, nil)
+	p.wantSendsToResume()
+}

@@ -54,6 +54,8 @@ func (ad *admin) hasFinished(subSlot, topicSlot uint32) bool {
 	return true
 }
 
+const runningBackupText = "a backup that has yet to read them. Let it finish, or stop it and wait a minute"
+
 // explainFullDisk extends the refusal of a send with what keeps the log.
 func (ld *Leader) explainFullDisk(o *request.Request) {
 	var why string
@@ -68,6 +70,10 @@ func (ld *Leader) explainFullDisk(o *request.Request) {
 		}
 	case ld.Retention.AwaitsStandby():
 		why = "finished messages are kept for a standby that is behind. Let it catch up, or stop it"
+	case ld.Retention.AwaitsReader() && ld.Options.Cluster:
+		why = "finished messages are kept for a node that is behind, or for " + runningBackupText
+	case ld.Retention.AwaitsReader():
+		why = "finished messages are kept for " + runningBackupText
 	default:
 		return
 	}

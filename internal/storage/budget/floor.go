@@ -23,6 +23,8 @@ type Log struct {
 	First     uint64 // the position of the oldest segment
 	VacatedAt uint64 // the end of the log at the last purge, deletion or trim of a topic
 	Short     bool   // the disk of some node refuses sends
+	NeedsRoom bool   // some node is short of its headroom, and finished messages may be deleted early
+	Written   uint64 // the end of the log, less what retention itself has appended
 	// Uncopied is the number of messages without a copy, and MaxCopies is how many copies the memory allows.
 	Uncopied, MaxCopies int64
 	// OldestBytes estimates the space for copies of the oldest segment's unfinished data, and HistoryBytes that for the
@@ -70,11 +72,16 @@ type Passes struct {
 }
 
 // round is one way of retention through the whole log. Sizes are estimates, so a log may seem to have garbage that copying
-// cannot free. Another round therefore follows only if the log has shrunk or the conditions have changed.
+// cannot free. Another round therefore follows only if this one has freed something, or the conditions have changed.
 type round struct {
-	end, vacatedAt uint64
-	logUsed        int64
-	atFloor        bool
+	end, vacatedAt, written uint64
+	logUsed                 int64
+	atFloor                 bool
+}
+
+// freedBytes returns how much the round has freed. Clients may have filled that room again.
+func (r *round) freedBytes(d *Disk, log *Log) int64 {
+	return r.logUsed - d.LogUsed + int64(log.Written-r.written)
 }
 
 // Begin returns the terms of a pass that begins at a monotonic time.
@@ -84,13 +91,13 @@ func (p *Passes) Begin(d Disk, log Log, now time.Duration) Terms {
 	}
 	p.first = log.First
 	t, atFloor := Terms{Floor: d.Segment}, false
-	if !log.Short || !d.Measured {
+	if !log.Short && !log.NeedsRoom || !d.Measured {
 		if now >= p.freedAt { // the round may only have paused
 			p.round = round{}
 		}
 		return t
 	}
-	if d.workRoom(t.Floor) < d.Segment {
+	if log.Short && d.workRoom(t.Floor) < d.Segment {
 		copies := log.OldestBytes()
 		t.Floor = min(4*copies, d.Segment)
 		atFloor = d.workRoom(t.Floor) < d.Segment/8
@@ -101,8 +108,10 @@ func (p *Passes) Begin(d Disk, log Log, now time.Duration) Terms {
 			t.lost, t.lendable = d.HasLostFloor(copies), atFloor
 		}
 	}
-	if r := &p.round; r.end == 0 || d.LogUsed <= r.logUsed-d.Segment/2 || atFloor != r.atFloor || log.VacatedAt != r.vacatedAt {
-		*r = round{end: log.First + uint64(d.LogUsed), vacatedAt: log.VacatedAt, logUsed: d.LogUsed, atFloor: atFloor}
+	if r := &p.round; r.end == 0 || r.freedBytes(&d, &log) >= d.Segment/2 || atFloor != r.atFloor || log.VacatedAt != r.vacatedAt {
+		*r = round{
+			end: log.First + uint64(d.LogUsed), vacatedAt: log.VacatedAt, written: log.Written, logUsed: d.LogUsed, atFloor: atFloor,
+		}
 	}
 	if log.First < p.round.end {
 		t.MaxNeeded = d.maxNeeded(&log, atFloor)

@@ -26,7 +26,7 @@ const mib = 1 << 20
 //
 //	writes                                         prints the classes of writes that are refused, and the limits
 //	reserve                                        prints how the reserve changes
-//	pass [first oldest histories] [messages=N] [second=N]   prints the terms of a pass of retention
+//	pass [first oldest histories written] [messages=N] [second=N]   prints the terms of a pass of retention
 //	headroom [peer] [second=N]                     prints whether finished messages must make room; peer is another node's spare
 //	pop jobs=N job-bytes=N backlog=N               prints whether a pop of that size is allowed
 //	parents suspended=N                            prints whether new jobs with steps may begin
@@ -82,7 +82,7 @@ func (s *scenario) run(command string) string {
 		return fmt.Sprintf("hold %d", d.Reserve()/mib)
 	case "pass":
 		terms := s.passes.Begin(d, Log{
-			First: uint64(s.size("first")), Short: true, Uncopied: v["messages"], MaxCopies: 1 << 20,
+			First: uint64(s.size("first")), Written: uint64(s.size("written")), Short: true, Uncopied: v["messages"], MaxCopies: 1 << 20,
 			OldestBytes: func() int64 { return s.size("oldest") }, HistoryBytes: func() int64 { return s.size("histories") },
 		}, time.Duration(v["second"])*time.Second)
 		return fmt.Sprintf("floor %d, or %d if declined; segment pays: %t; a round pays up to %d",

@@ -19,13 +19,11 @@ func (r *Retention) NeedsRoom() bool { return r.needsRoom }
 // goroutine may call it.
 func (r *Retention) AwaitsStandby() bool { return r.standbyIsLate.Load() }
 
-// decideOnRoom sets s.needsRoom and s.lackBytes.
+// AwaitsReader is like AwaitsStandby, but for a backup that is running, or a follower that is behind.
+func (r *Retention) AwaitsReader() bool { return r.readerIsLate.Load() }
+
+// decideOnRoom clears s.needsRoom if deleting cannot free enough.
 func (s *segment) decideOnRoom(disk *budget.Disk) error {
-	r, short := s.r, s.diskLow
-	if r.Budget != nil {
-		s.lackBytes, short = r.headroom.Lack(disk, r.Budget.PeersSpare(), r.Clock.Mono())
-	}
-	s.needsRoom = short && r.Policy.DeletesEarly()
 	// Consumers that run out of room get it even if sends stay refused, because they alone can finish a backlog.
 	if !s.needsRoom || s.lackBytes == 0 || disk.Full || s.terms.AtFloor {
 		return nil

@@ -149,6 +149,7 @@ type Retention struct {
 	vacatedAt       atomic.Uint64 // end of the log at the last call of Vacate or noteRemoval
 	purgedAt        atomic.Uint64 // end of the log at the last call of Vacate
 	standbyIsLate   atomic.Bool   // see AwaitsStandby
+	readerIsLate    atomic.Bool   // see AwaitsReader
 	nextReviewAt    atomic.Uint64 // end of the log at which the oldest segment is reviewed before nextReviewMs
 	removed, copied atomic.Uint64
 	keptUnread      atomic.Uint64 // see KeptUnread
@@ -162,6 +163,7 @@ type Retention struct {
 	passes          budget.Passes
 	headroom        budget.Headroom
 	needsRoom       bool   // see NeedsRoom
+	appendedBytes   uint64 // how much the passes have added to the log
 	examined        uint64 // start of the last segment that was examined and had to stay
 	wasShort        bool   // the disk was nearly full at the last Review
 	nextReviewMs    int64  // lease clock of the next review of the oldest segment
@@ -259,6 +261,7 @@ func (r *Retention) Review(run background.Run, short bool) (Outcome, error) {
 		deleted, err = s.retire()
 	}
 	r.standbyIsLate.Store(s.standbyIsLate)
+	r.readerIsLate.Store(r.needsRoom && r.log.Held(r.log.SegmentEnd(r.log.First())))
 	if vacated && (!s.examined || s.uncovered) {
 		r.vacated.Store(true) // keep the request until the segment has been examined and is covered
 	}

@@ -18,10 +18,16 @@ func (s *segment) consultBudget() error {
 	r := s.r
 	var disk budget.Disk
 	if r.Budget == nil {
-		return s.decideOnRoom(&disk)
+		s.needsRoom = s.diskLow && r.Policy.DeletesEarly()
+		return nil
 	}
 	log := budget.Log{First: s.first, VacatedAt: r.vacatedAt.Load(), Short: s.diskLow, MaxCopies: int64(r.MostKept)}
-	r.Hold(func(tx *journal.Tx) { disk, log.Uncopied = r.Budget.Disk(), uncopiedMessages(tx) })
+	r.Hold(func(tx *journal.Tx) {
+		disk, log.Uncopied, log.Written = r.Budget.Disk(), uncopiedMessages(tx), r.log.Appended()-r.appendedBytes
+	})
+	s.lackBytes, s.needsRoom = r.headroom.Lack(&disk, r.Budget.PeersSpare(), r.Clock.Mono())
+	s.needsRoom = s.needsRoom && r.Policy.DeletesEarly()
+	log.NeedsRoom = s.needsRoom
 	log.OldestBytes = r.oldest(s.run).estimateCopies
 	log.HistoryBytes = func() int64 { return s.historyBytes(r.log.Appended()) }
 	s.terms = r.passes.Begin(disk, log, r.Clock.Mono())

@@ -372,7 +372,9 @@ func (s *segment) ifCurrent(do func(tx *journal.Tx) bool) (ok bool) {
 
 // write appends up to bytes to the log. If the write is refused, it sets s.retrySoon and returns false.
 func (s *segment) write(tx *journal.Tx, bytes int, do func(*journal.Tx)) bool {
+	before := s.r.log.Appended()
 	_, err := tx.Write(journal.Need{Bytes: bytes}, do)
+	s.r.appendedBytes += s.r.log.Appended() - before
 	s.retrySoon = s.retrySoon || err != nil
 	return err == nil
 }
