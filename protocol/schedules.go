@@ -92,7 +92,7 @@ type ListSchedulesAnswer struct {
 type ScheduleRun struct {
 	State  JobState // JobUnknown if there is no such job, or no group that the user may look at
 	Ending Ending   // with JobEnded
-	// Undeclared says that the schedule is that of a task, but that no worker of the topic has declared it, although all of
+	// Undeclared says that workers have put the schedule, but that no worker of the topic declares it now, although all of
 	// them declare their tasks.
 	Undeclared bool
 }

@@ -72,7 +72,7 @@ func (qs *Queries) listSchedules(o *request.Request, r *protocol.ListSchedulesRe
 // lastRun describes the newest job of a schedule, in the groups that the user may look at.
 func (qs *Queries) lastRun(o *request.Request, name string, s *state.Schedule) (worst protocol.ScheduleRun) {
 	tag, nowMs := codec.Tag(s.Message), qs.NowMs()
-	ofTask, omitted, declared := name == string(tag) || codec.Program(s.Message) != "", false, false
+	ofTask, omitted, declared := codec.Program(s.Message) != "", false, false
 	for _, slot := range qs.State.Leases.SubsOf(s.Topic) {
 		g, _ := qs.State.Sessions.GroupByID(qs.State.Leases.At(slot).Group)
 		if !request.MaySee(o.User, protocol.NamesOfGroups, qs.State.Sessions.GroupName(g.ID)) ||

@@ -15,8 +15,11 @@ import (
 	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/client/step"
 	"github.com/leasemq/leasemq/client/task"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // FailTasks sends one job for each tag to the topic with the group's name, and rejects it or fails its first attempt.
@@ -220,9 +223,7 @@ func (w *Work) RunShop() (order17 client.MessageID) {
 		errs = append(errs, err)
 	}
 	_, err = mail.Send(ctx, producer, orderArgs{23}, task.Delay(time.Hour))
-	_, err2 := w.Client.PutSchedule(ctx, client.Schedule{
-		Name: "shop.refund", Every: time.Second, Message: client.Message{Topic: "tasks", Tag: "shop.refund"},
-	}, client.PutScheduleOptions{})
+	err2 := w.putLeftOverSchedule(ctx, "shop.refund")
 	if err := errors.Join(append(errs, err, err2)...); err != nil {
 		w.T.Fatal(err)
 	}
@@ -243,4 +244,16 @@ func (w *Work) RunShop() (order17 client.MessageID) {
 			})
 	})
 	return job.ID
+}
+
+// putLeftOverSchedule puts the schedule of a task on the topic tasks, as a worker that no longer runs has declared it.
+func (w *Work) putLeftOverSchedule(ctx context.Context, name string) error {
+	hook := clienthook.Of(w.Client)
+	s, err := hook.EncodeSchedule(&client.Schedule{Name: name, Every: time.Second, Message: client.Message{
+		Topic: "tasks", Tag: name, Properties: []client.Property{{Name: codec.PropertyProgram, Value: "task"}},
+	}})
+	if err != nil {
+		return err
+	}
+	return hook.Call(ctx, protocol.OpPutSchedule, nil, s, new(protocol.PutScheduleAnswer))
 }
