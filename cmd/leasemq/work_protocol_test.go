@@ -318,6 +318,15 @@ func TestWorkStatedRules(t *testing.T) {
 	}
 }
 
+func TestWorkWarnsIfTheOrderOfItsGroupExcludesTheStatedFairness(t *testing.T) {
+	t.Parallel()
+	w := newWorkTest(t, "--ordered")
+	p := w.drain(`ready ',"rules":{"fair":true}'; next`, "--persistent")
+	if log := p.stderr(); !strings.Contains(log, "the group is not fair") {
+		t.Errorf("the log has no warning:\n%s", log)
+	}
+}
+
 func TestWorkFillsTheRulesOfEachGroupFromItsProfile(t *testing.T) {
 	t.Parallel()
 	w := newWorkTest(t)

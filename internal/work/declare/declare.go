@@ -34,6 +34,7 @@ func (w Worker) Consumer(c *client.Client, group, topic string, o client.Consume
 	if w.Retries > 0 {
 		r.MinFailures = uint8(w.Retries + 1)
 	}
+	o.Fair = o.Fair || w.Stated.Fair // the consumer then warns if the group's order excludes fairness
 	isScheduled := map[string]bool{}
 	for _, s := range w.Schedules {
 		encoded, err := clienthook.Of(c).EncodeSchedule(&s.Schedule)
