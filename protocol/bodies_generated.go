@@ -4491,6 +4491,10 @@ func (m *ShowSourcesAnswer) Append(dst []byte) []byte {
 		dst = append(dst, x.Number)
 		dst = append(dst, uint8(x.Source))
 	}
+	dst = appendCount(dst, len(m.Topics))
+	for i := range m.Topics {
+		dst = appendShort(dst, m.Topics[i])
+	}
 	return dst
 }
 
@@ -4503,6 +4507,12 @@ func (m *ShowSourcesAnswer) Decode(b []byte) error {
 		x := &m.Rules[i]
 		x.Number = r.u8("number")
 		x.Source = Source(r.u8("source"))
+	}
+	r.list = ""
+	m.Topics = resize(m.Topics, r.count("topics", 1, 0))
+	for i := range m.Topics {
+		r.entry("topics", i)
+		r.text("topics", MaxWireNameBytes, &m.Topics[i])
 	}
 	return r.done()
 }

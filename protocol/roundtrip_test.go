@@ -83,7 +83,7 @@ func randomise(rng *rand.Rand, v reflect.Value, name string) {
 	case reflect.String:
 		limit := MaxFieldBytes
 		switch name {
-		case "Topic", "Group", "Name", "Names", "Shards":
+		case "Topic", "Topics", "Group", "Name", "Names", "Shards":
 			limit = MaxWireNameBytes
 		case "Message":
 			limit = 4000

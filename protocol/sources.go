@@ -101,8 +101,11 @@ func (m *HandBackRequest) Validate() error {
 
 // ShowSourcesAnswer says where the rules of a group come from. It omits the rules that workers never change.
 //
-//wire:layout "SHOW_SOURCES answer" Rules:max=maxRuleValues
-type ShowSourcesAnswer struct{ Rules []RuleSource }
+//wire:layout "SHOW_SOURCES answer" Rules:max=maxRuleValues Topics:name
+type ShowSourcesAnswer struct {
+	Rules  []RuleSource
+	Topics []string // those on which an operator has set the group's filter
+}
 
 // RuleSource is the source of one rule.
 //

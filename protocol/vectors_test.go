@@ -697,7 +697,7 @@ func vectors() []vector {
 		request("HAND_BACK", OpHandBack, &HandBackRequest{Subject: SubjectRules, Rules: 1 << 15, Group: "billing"}),
 		answer("HAND_BACK", OpHandBack, nil),
 		request("SHOW_SOURCES", OpShowSources, &NameRequest{Name: "billing"}),
-		answer("SHOW_SOURCES", OpShowSources, &ShowSourcesAnswer{Rules: []RuleSource{{15, SourceOperator}}}),
+		answer("SHOW_SOURCES", OpShowSources, &ShowSourcesAnswer{Rules: []RuleSource{{15, SourceOperator}}, Topics: []string{"orders"}}),
 		request("SHOW_SHARDS", OpShowShards, nil),
 		answer("SHOW_SHARDS", OpShowShards, &ShowShardsAnswer{Name: "a", Names: []string{"a", "b"}}),
 		request("SET_SHARDS", OpSetShards, &SetShardsRequest{Force: true, Name: "a", Names: []string{"a", "b"}}),

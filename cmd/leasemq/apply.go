@@ -61,9 +61,10 @@ previous list. Users must exist already, because the file has no passwords.
 
 Keys and values are the flags of 'topic create', 'group create' and 'user add --limit'. 'leasemq export' writes such a file.
 An entry under "schedules" has the flags of 'schedule put' and a body, and replaces the whole schedule. A warning names
-the schedules that the file does not have, and --prune-schedules deletes them, unless workers declare them.
+the schedules that the file does not have, and --prune-schedules deletes them. Both ignore the schedules of workers.
 
-The rules of groups and the schedules in the file override what workers declare.
+The rules of groups, the tags and the schedules in the file override what workers declare. With initial-tags instead of
+tags, a new binding gets those tags, an existing one keeps its own, and workers may add more.
 
 The whole file is checked against the broker first; if it has a mistake, nothing is changed and the exit code is 2. If the
 broker refuses a change, the command stops there. It is safe to run it again.
@@ -75,7 +76,7 @@ broker refuses a change, the command stops there. It is safe to run it again.
 		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault),
 	}
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "print the changes without making them")
-	c.Flags().BoolVar(&options.PruneSchedules, "prune-schedules", false, "delete the schedules that the file does not have and that no worker declares")
+	c.Flags().BoolVar(&options.PruneSchedules, "prune-schedules", false, "delete the schedules that the file does not have, except those of workers")
 	c.Flags().BoolVar(&options.KeepQueues, "keep-queues", false,
 		"let a topic keep more queues than the file says, unless the file says 1")
 	c.Flags().StringVar(&previous, "previous", "",

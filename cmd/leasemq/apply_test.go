@@ -265,11 +265,12 @@ func TestApplyChangesNothingIfTheFileHasAMistake(t *testing.T) {
 			"groups: {g: {from: '18:00'}}":              "a time like",
 			"groups: {g: {topics: [missing]}}":          "neither in the file nor on the broker",
 			"groups: {g: {topics: {t: {tags: ['*']}}}}": "exactly that tag",
-			"groups: {g: {topics: {t: {tags: }}}}":      "needs a list",
-			"users: {bob: }":                            "leasemq user add bob",
-			"users: {ada: {rights: [fly *]}}":           "is none of send",
-			"users: {ada: {rights: []}}":                "no user would be left",
-			"users: {ada: {limits: {bytes: 1}}}":        "1KB to 10GB",
+			"groups: {g: {topics: {t: {tags: [a], initial-tags: [b]}}}}": "but not both",
+			"groups: {g: {topics: {t: {tags: }}}}":                       "needs a list",
+			"users: {bob: }":                                             "leasemq user add bob",
+			"users: {ada: {rights: [fly *]}}":                            "is none of send",
+			"users: {ada: {rights: []}}":                                 "no user would be left",
+			"users: {ada: {limits: {bytes: 1}}}":                         "1KB to 10GB",
 		} {
 			r := leasemq(t, strings.NewReader("topics:\n  new:\n"+text+"\n"), "apply", "-", "--addr", b.Addr)
 			if r.code != exitUsage || !strings.Contains(r.stderr, want) {
@@ -323,7 +324,7 @@ func TestExportLeavesOutAFilterWhoseTagsAreUnknown(t *testing.T) {
 		at(t, b, "", "pop", "--topic", "t", "--group", "known", "--tag", "seen", "--until-empty")
 		at(t, b, "", "pop", "--topic", "t", "--group", "unknown", "--tag", "seen,unseen", "--until-empty")
 		r := at(t, b, "", "export")
-		if strings.Count(r.stdout, "{tags: ") != 1 || !strings.Contains(r.stdout, "t: {tags: [seen]}") ||
+		if strings.Count(r.stdout, "tags: ") != 1 || !strings.Contains(r.stdout, "t: {initial-tags: [seen]}") ||
 			!strings.Contains(r.stderr, "group unknown to topic t is left out") {
 			t.Errorf("got %+v", r)
 		}

@@ -321,8 +321,10 @@ func (f *shownFilter) searchActions(ctx context.Context, c *client.Client) error
 		if err != nil {
 			return err
 		}
-		if list, ok := strings.CutPrefix(x.Details, "--tag "); ok && x.Error == "" {
-			tags = append(tags, strings.Split(list, ",")...)
+		for _, prefix := range []string{"--tag ", "adds "} {
+			if list, ok := strings.CutPrefix(x.Details, prefix); ok && x.Error == "" {
+				tags = append(tags, strings.Split(strings.TrimSuffix(list, " (declared by workers)"), ",")...)
+			}
 		}
 	}
 	return f.try(ctx, c, tags)

@@ -15,6 +15,10 @@ import (
 func deployTask(t *testing.T, b *simulatedBroker, options ...task.Option) (stop func()) {
 	var mux task.Mux
 	task.Handle(&mux, task.New[task.None]("report", options...), func(context.Context, task.None) error { return nil })
+	return deployMux(t, b, &mux)
+}
+
+func deployMux(t *testing.T, b *simulatedBroker, mux *task.Mux) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	c, ended := dial(t, b), make(chan error)
 	go func() { ended <- mux.Work(ctx, c) }()
@@ -41,13 +45,28 @@ func TestAScheduleMovesFromTheCodeIntoTheDefinitions(t *testing.T) {
 		file := exported(t, b)
 		wantMatch(t, applied(t, b, file).stdout, `\Aupdated schedule report\n  source: workers -> operator\n\z`)
 		defer deployTask(t, b, task.Retries(40))()
-		wantMatch(t, at(t, b, "", "schedule", "list").stdout, `^report .* operator$`)
+		listed := at(t, b, "", "schedule", "list")
+		wantMatch(t, listed.stdout, `^report .* operator$`)
+		if listed.stderr != "" {
+			t.Errorf("the operator's schedule is not left over, but the list says: %s", listed.stderr)
+		}
 		wantMatch(t, at(t, b, "", "group", "show", "tasks").stdout, `session losses +41, 5, 3$`)
 
 		at(t, b, "", "schedule", "put", "report", "--hand-back")
 		if list := at(t, b, "", "schedule", "list").stdout; strings.Contains(list, "report") {
 			t.Errorf("no worker declares the schedule, but it stays:\n%s", list)
 		}
+	})
+}
+
+func TestPruningKeepsTheScheduleOfAStoppedProgramBesideARunningOne(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		deployTask(t, b, task.Every(time.Hour))()
+		var other task.Mux
+		task.Handle(&other, task.New[task.None]("other"), func(context.Context, task.None) error { return nil })
+		defer deployMux(t, b, &other)()
+		wantMatch(t, at(t, b, "schedules: {}", "apply", "-", "--prune-schedules").stdout, `\Anothing to change$`)
 	})
 }
 
@@ -69,6 +88,7 @@ func TestCommandsShowTheSourcesAndHandSettingsBack(t *testing.T) {
 		wantMatch(t, shown(), `^declared by workers +max-failures$`)
 		wantMatch(t, shown(), `"report" +until ended \(workers\)$`)
 		wantMatch(t, at(t, b, "", "actions").stdout, `--max-failures 31 \(declared by workers\)`)
+		wantMatch(t, at(t, b, "", "topic", "unique", "tasks", "--tag", "report", "--remove").stderr, `running workers declare a rule`)
 	})
 }
 
@@ -84,5 +104,51 @@ func TestExportKeepsTheValuesOfAProfileFromBecomingTheOperators(t *testing.T) {
 		if got != want {
 			t.Errorf("the copy shows\n%s\nand the original\n%s", got, want)
 		}
+	})
+}
+
+// deployTags runs a worker of the group "g" on the topic "t" until stop is called.
+func deployTags(t *testing.T, b *simulatedBroker, tags ...string) (stop func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	consumer, ended := dial(t, b).Consumer("g", "t", client.ConsumerOptions{Create: true, FilterTags: tags}), make(chan struct{})
+	go func() {
+		defer close(ended)
+		if err := consumer.Run(ctx, func(context.Context, *client.Delivery) error { return nil }); err != nil && ctx.Err() == nil {
+			t.Error(err)
+		}
+	}()
+	time.Sleep(time.Minute)
+	return func() {
+		cancel()
+		<-ended
+	}
+}
+
+func TestAnExportedFileKeepsTheTagsThatWorkersAddLater(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b, restored := newBroker(t), newBroker(t)
+		at(t, b, "x\n", "send", "--topic", "t", "--tag", "paid")
+		deployTags(t, b, "paid")()
+		file := exported(t, b)
+		applied(t, restored, file)
+		wantMatch(t, exported(t, restored), `t: \{initial-tags: \[paid\]\}$`)
+
+		for _, broker := range []*simulatedBroker{b, restored} {
+			deployTags(t, broker, "paid", "refund")()
+			wantMatch(t, applied(t, broker, file).stdout, `\Anothing to change$`)
+			wantMatch(t, exported(t, broker), `t: \{initial-tags: \[paid, refund\]\}$`)
+		}
+	})
+}
+
+func TestTheTagsInAFileAreTheOperatorsEvenIfTheFilterHasThemAlready(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		deployTags(t, b, "paid")()
+		const file = "groups: {g: {topics: {t: {tags: [paid]}}}}"
+		wantMatch(t, applied(t, b, file).stdout, `tags: \[paid\] \(workers\) -> \[paid\]$`)
+		deployTags(t, b, "paid", "refund")()
+		wantMatch(t, applied(t, b, file).stdout, `\Anothing to change$`)
+		wantMatch(t, exported(t, b), `t: \{tags: \[paid\]\}$`)
 	})
 }

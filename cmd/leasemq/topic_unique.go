@@ -83,6 +83,12 @@ declares, or to remove the rule of a deleted task.`,
 			if err := plumbing.SetUniqueRules(ctx, c, args[0], rules, removed...); err != nil {
 				return err
 			}
+			if remove {
+				// The removal has succeeded, so a failure to look only costs the note.
+				if left, err := plumbing.UniqueRules(ctx, c, args[0]); err == nil && left.Of(tag).Declared {
+					a.note("leasemq: running workers declare a rule for the tag, so theirs applies; set another rule to override it")
+				}
+			}
 			return a.done("updated", "topic", args[0])
 		}),
 	}

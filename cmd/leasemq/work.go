@@ -92,7 +92,7 @@ func (a *app) workCommand() *cobra.Command {
 	flags.StringVar(&health, "health", "",
 		"`HOST:PORT` where /healthz and /readyz are served, such as :7655 for all interfaces (default: nowhere)")
 	flags.BoolVar(&o.UntilEmpty, "until-empty", false, "exit when no job is ready, leased, blocked or retrying")
-	flags.Var(&profile, "profile", "rules of the group, if it has to be created")
+	flags.Var(&profile, "profile", "values for the rules of the group that nobody has set")
 	flags.StringSliceVar(&o.Consumer.FilterTags, "tag", nil, "consume only messages with one of these tags")
 	durationVar(flags, &o.Postpone, "postpone", 30*time.Second, "delay of a job whose command exits with 75")
 	durationVar(flags, &o.Consumer.Invisible, "invisible", 0, "length of the first lease (default: the group's)")

@@ -116,7 +116,15 @@ func (qs *Queries) showSources(o *request.Request, r *protocol.NameRequest) {
 		o.Refuse(protocol.Unsupported, 0, "the cluster records the sources of rules once all of its nodes are upgraded")
 	} else if g, ok := qs.Group(o, r.Name); ok {
 		rules := declared.Load(g.Rules.GroupRules, g.Rules.InForce, qs.State.Sources.OfRules(g.ID))
-		o.Reply(&protocol.ShowSourcesAnswer{Rules: rules.Sources()})
+		a := protocol.ShowSourcesAnswer{Rules: rules.Sources()}
+		for _, slot := range qs.State.Leases.SubsOfGroup(g.ID) {
+			id := qs.State.Leases.At(slot).Topic
+			topic := qs.State.Topics.Name(qs.State.Topics.SlotOf(id))
+			if qs.State.Sources.IsOperatorsFilter(g.ID, id) && request.MaySee(o.User, protocol.NamesOfTopics, topic) {
+				a.Topics = append(a.Topics, topic)
+			}
+		}
+		o.Reply(&a)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/admin"
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/config/configfile"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
@@ -122,6 +123,9 @@ func (e *exporter) writeGroups(ctx context.Context) error {
 // writeRules writes the rules of a group that an operator has set. A stored value may be one of those too, so it is written
 // unless a default or a profile explains it.
 func (e *exporter) writeRules(rules protocol.GroupRules, sources plumbing.Sources) {
+	if rules.CheckPeriods() != nil { // version 0.11 stored and ignored this period, and apply refuses it
+		rules.RatePerMs = protocol.DefaultRatePerMs
+	}
 	profile := storedProfile(rules, sources)
 	implied := rulesOfNewGroup(protocol.GroupRules{})
 	if profile != nil {
@@ -175,8 +179,12 @@ func (e *exporter) warnOfKeyLimits(ctx context.Context, group string) error {
 func (e *exporter) writeBinding(ctx context.Context, group, topic string) error {
 	var tags []string
 	var unknown int
+	var isLeftToWorkers bool
 	err := e.within(ctx, func(ctx context.Context) (err error) {
 		tags, unknown, err = e.findTags(ctx, group, topic)
+		if err == nil && len(tags) > 0 && !slices.Contains(tags, codec.UnsubscribedTag) {
+			isLeftToWorkers, err = plumbing.MayWorkersAddTags(ctx, e.Client, group, topic)
+		}
 		return err
 	})
 	switch {
@@ -187,6 +195,8 @@ func (e *exporter) writeBinding(ctx context.Context, group, topic string) error 
 		// With some of the tags, or without any, the file would give the group other messages.
 		e.warn(3, "the binding of group %s to topic %s is left out, because not all tags of its filter are known by name; "+
 			"see 'leasemq group filter --help'", group, topic)
+	case isLeftToWorkers: // with "tags", the file would later remove those that workers have added
+		e.line(3, "%s: {initial-tags: %s}", quote(topic), listText(sortedSet(tags)))
 	default:
 		e.line(3, "%s: {tags: %s}", quote(topic), listText(sortedSet(tags)))
 	}

@@ -54,7 +54,7 @@ type group struct {
 type binding struct {
 	entry
 	tags    []string // sorted; none: every message
-	hasTags bool
+	hasTags bool     // the tags are the operator's; otherwise they apply only to a new binding, and workers may add more
 }
 
 type user struct {

@@ -266,15 +266,20 @@ func (p *parser) readBindings(group string, n node) []binding {
 	}
 	return readNamed(p, n, "topic", func(n node) binding {
 		b := binding{entry: entry{n.Key, n.Line}}
-		p.readKeys(n, keys{"tags": func(n node) {
+		isRead := false
+		readTags := func(n node) {
+			if isRead {
+				p.add(n.Line, "a topic can have tags or initial-tags, but not both")
+			}
 			for _, item := range p.list(n) {
 				b.tags = append(b.tags, item.Text)
 			}
-			b.tags, b.hasTags = sortedSet(b.tags), true
+			b.tags, b.hasTags, isRead = sortedSet(b.tags), n.Key == "tags", true
 			if err := (&protocol.SubscribeRequest{Group: group, Topic: b.name, Tags: b.tags}).Validate(); err != nil {
 				p.add(n.Line, "%s", reason(err))
 			}
-		}})
+		}
+		p.readKeys(n, keys{"tags": readTags, "initial-tags": readTags})
 		return b
 	})
 }

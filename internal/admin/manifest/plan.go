@@ -334,17 +334,24 @@ func (p *planner) planBinding(ctx context.Context, group string, b binding, boun
 	case bound:
 		var matched []string
 		var count int
+		var isLeftToWorkers bool
 		err := p.broker.within(ctx, func(ctx context.Context) (err error) {
 			matched, count, err = clienthook.Of(p.client).MatchFilter(ctx, group, b.name, b.tags...)
+			if err == nil && count > 0 {
+				isLeftToWorkers, err = plumbing.MayWorkersAddTags(ctx, p.client, group, b.name)
+			}
 			return err
 		})
 		if err != nil {
 			return fmt.Errorf("reading the %s: %w", c.Object(), err)
 		}
-		if len(matched) == count && count == len(b.tags) {
-			return nil
-		}
 		c.Action, before = update, listText(matched)
+		if len(matched) == count && count == len(b.tags) {
+			if !isLeftToWorkers {
+				return nil
+			}
+			before += " (workers)" // the filter keeps its tags, but becomes the operator's
+		}
 		if others := count - len(matched); others > 0 { // the broker keeps only hashes of tags
 			before += fmt.Sprintf(" and %d more", others)
 		}
@@ -363,6 +370,13 @@ func (p *planner) planBinding(ctx context.Context, group string, b binding, boun
 	default:
 		c.run = func(ctx context.Context) error {
 			_, err := p.client.Subscribe(ctx, group, b.name, client.SubscribeOptions{Tags: b.tags})
+			if err != nil || b.hasTags || len(b.tags) == 0 {
+				return err
+			}
+			err = plumbing.HandBack(ctx, p.client, protocol.HandBackRequest{Subject: protocol.SubjectFilter, Group: group, Topic: b.name})
+			if errors.Is(err, client.ErrUnsupported) { // version 0.11 does not note who has set a filter
+				return nil
+			}
 			return err
 		}
 	}

@@ -177,7 +177,8 @@ func (p *planner) planSchedules(ctx context.Context, wanted []schedule, prune bo
 		source := func(declared bool) field { return field{"source", plumbing.SourceOf(declared)} }
 		p.addChange(c, append(scheduleFields(have.Schedule), source(have.Declared)), append(scheduleFields(s.Schedule), source(false)))
 	}
-	maps.DeleteFunc(existing, func(_ string, s client.ScheduleInfo) bool { return s.Declared && !s.Undeclared }) // the workers' own
+	// A schedule of workers stays even if none declares it now, because its program may only be stopped.
+	maps.DeleteFunc(existing, func(_ string, s client.ScheduleInfo) bool { return s.Declared })
 	p.planOtherSchedules(slices.Sorted(maps.Keys(existing)), prune)
 	return nil
 }

@@ -3,6 +3,7 @@ package plumbing
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
@@ -33,11 +34,8 @@ func (s Sources) Text(x *protocol.Rule) string {
 
 // GroupSources returns the sources of a group's rules. They are nil while the broker, or one of its nodes, has version 0.11.
 func GroupSources(ctx context.Context, c *client.Client, group string) (Sources, error) {
-	var a protocol.ShowSourcesAnswer
-	switch err := clienthook.Of(c).Call(ctx, protocol.OpShowSources, protocol.CheckName("group", group), &protocol.NameRequest{Name: group}, &a); {
-	case errors.Is(err, client.ErrUnsupported):
-		return nil, nil
-	case err != nil:
+	a, err := showSources(ctx, c, group)
+	if a == nil {
 		return nil, err
 	}
 	sources := Sources{}
@@ -45,6 +43,24 @@ func GroupSources(ctx context.Context, c *client.Client, group string) (Sources,
 		sources[x.Number] = x.Source
 	}
 	return sources, nil
+}
+
+// MayWorkersAddTags reports whether no operator has set the filter of a group on a topic, and the broker lets workers add tags.
+func MayWorkersAddTags(ctx context.Context, c *client.Client, group, topic string) (bool, error) {
+	a, err := showSources(ctx, c, group)
+	return a != nil && !slices.Contains(a.Topics, topic), err
+}
+
+// showSources returns no answer and no error while the broker, or one of its nodes, has version 0.11.
+func showSources(ctx context.Context, c *client.Client, group string) (*protocol.ShowSourcesAnswer, error) {
+	var a protocol.ShowSourcesAnswer
+	switch err := clienthook.Of(c).Call(ctx, protocol.OpShowSources, protocol.CheckName("group", group), &protocol.NameRequest{Name: group}, &a); {
+	case errors.Is(err, client.ErrUnsupported):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	}
+	return &a, nil
 }
 
 // SourceOf returns the source of a unique rule or a schedule, which workers have declared or an operator has set.
