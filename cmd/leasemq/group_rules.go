@@ -294,7 +294,7 @@ func (s *rulesShown) text(w io.Writer) {
 			text = forever
 		case v != 0 && v == x.Unlimited:
 			text = "any number"
-		case v != 0 && x.Unit == protocol.Milliseconds:
+		case v != 0 && v != protocol.HoldOfPop && x.Unit == protocol.Milliseconds:
 			text = spelled(v)
 		case v != 0 && x.Unit == protocol.Moment:
 			text = time.UnixMilli(int64(v)).Format(time.DateTime)

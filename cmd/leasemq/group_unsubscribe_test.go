@@ -180,7 +180,7 @@ func TestOnlyPopGivesANewGroupAHold(t *testing.T) {
 				t.Errorf("group %s: %s", group, shown)
 			}
 		}
-		if shown := at(t, b, "", "group", "show", "popped").stdout; !strings.Contains(shown, "168h0m0s, until a worker joins") {
+		if shown := at(t, b, "", "group", "show", "popped").stdout; !strings.Contains(shown, "168h, until a worker joins") {
 			t.Errorf("the group that pop has created is shown as:\n%s", shown)
 		}
 		isHeld := func() bool {
