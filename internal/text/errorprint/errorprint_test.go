@@ -4,18 +4,18 @@ import "testing"
 
 func TestErrorsAreTheSameButForNumbersAndNames(t *testing.T) {
 	for text, pattern := range map[string]string{
-		"dial tcp 10.0.0.7:5432: connect: connection refused": "dial tcp #: connect: connection refused",
-		"order 4711 not found":                                "order # not found",
-		"order-4711 not found":                                "order-# not found",
-		`no customer "O'Neil, 7"`:                             "no customer #",
-		"can't lock row 'x' after 1.5s":                       "can't lock row # after #",
-		"job 8f14e45f-ceea-467f-a0f1-26b0ee6d1b16 is gone":    "job # is gone",
-		"https://pay.example/v2/charges/9 answered 503":       "https://pay.example/#/charges/# answered #",
-		"the text ends in a quote '":                          "the text ends in a quote '",
-		"größer als 5 €":                                      "größer als # €",
-		"plain":                                               "plain",
-		"":                                                    "",
-		"read /data/a-b/c.txt: input/output error":            "read /data/a-b/c.txt: input/output error",
+		"dial tcp 10.0.0.7:5432: connect: connection refused":    "dial tcp #: connect: connection refused",
+		"order 4711 not found":                                   "order # not found",
+		"order-4711 not found":                                   "order-# not found",
+		`no customer "O'Neil, 7"`:                                "no customer #",
+		"can't lock row 'x' after 1.5s":                          "can't lock row # after #",
+		"job 8f14e45f-ceea-467f-a0f1-26b0ee6d1b16 is gone":       "job # is gone",
+		"https://pay.example/v2/charges/9 answered 503":          "https://pay.example/#/charges/# answered #",
+		"the text ends in a quote '":                             "the text ends in a quote '",
+		"größer als 5 €":                                         "größer als # €",
+		"plain":                                                  "plain",
+		"":                                                       "",
+		"read /data/a-b/c.txt: input/output error":               "read /data/a-b/c.txt: input/output error",
 		"0x7f12 at 2026-12-24T11:03:53Z and 2026-12-24 11:03:53": "# at # and # #",
 	} {
 		if got := patternOf(text); got != pattern {
