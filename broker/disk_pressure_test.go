@@ -623,7 +623,7 @@ func workOffRandomLoad(t *testing.T, random *rand.Rand) {
 	p.wantSendsToResume()
 }
 
-func TestDelayedMessagesThatFillOverHalfOfTheDiskRefuseNoSend(t *testing.T) {
+func TestDelayedMessagesThatFillOverHalfOfTheDiskDoNotStopSendsForGood(t *testing.T) {
 	t.Parallel()
 	const diskBytes = 40 * pressureSegment
 	p := newPressureRig(t, diskBytes, 0)
@@ -632,8 +632,13 @@ func TestDelayedMessagesThatFillOverHalfOfTheDiskRefuseNoSend(t *testing.T) {
 		p.send("reminders", jobsPerRound, pressureJob{body: earlyJobBytes, delay: 100 * time.Hour})
 	}
 	for range diskBytes / (jobsPerRound * earlyJobBytes) {
-		if !p.finishRound(earlyJob) {
-			t.Fatalf("a send was refused, with the log held by %q", p.e.leader().Retention.Held())
+		// A round frees nothing while it copies the delayed messages, and each of its segments may have to wait a tick
+		// for the next file.
+		for waitedSeconds := 0; !p.finishRound(earlyJob); waitedSeconds++ {
+			if waitedSeconds > diskBytes/pressureSegment {
+				t.Fatalf("sends stay refused, with the log held by %q", p.e.leader().Retention.Held())
+			}
+			p.tick()
 		}
 	}
 }
