@@ -13,6 +13,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/admin/backup"
 	"github.com/leasemq/leasemq/internal/admin/inspect"
+	"github.com/leasemq/leasemq/internal/storage/retention"
 	"github.com/leasemq/leasemq/internal/system/enginehook"
 	"github.com/leasemq/leasemq/internal/testing/archives"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
@@ -151,7 +152,8 @@ func TestEveryArchiveOpensWhole(t *testing.T) {
 		t.Run("on nearly full disks", func(t *testing.T) {
 			var releases []func()
 			fill := func(c *cluster) {
-				c.options.Watermark = broker.AutoWatermark
+				// Without a stated age, the cluster would delete the finished messages.
+				c.options.Watermark, c.options.Retention.Age = broker.AutoWatermark, retention.DefaultAge
 				for _, x := range c.nodes {
 					releases = append(releases, archives.Fill(x.disk))
 				}

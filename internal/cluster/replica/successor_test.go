@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/storage/retention"
 )
 
 // wantServedBy checks that a node soon leads, and delivers a job whose body it must read from its disk.
@@ -19,6 +20,9 @@ func (s *story) wantServedBy(x *node, body string) {
 
 func TestLeadPassesToTheHealthyFollower(t *testing.T) {
 	t.Parallel()
+	keepingFinished := func(c *cluster) { // the leader would otherwise make room on its full disk
+		c.options.Watermark, c.options.Retention.Age = 90, retention.DefaultAge
+	}
 	for name, end := range map[string]func(s *story, healthy *node){
 		"at a shutdown": func(s *story, _ *node) { s.first.shutDown() },
 		"on request":    func(s *story, _ *node) { s.first.handOver() },
@@ -32,7 +36,7 @@ func TestLeadPassesToTheHealthyFollower(t *testing.T) {
 	} {
 		for i := range 2 {
 			t.Run(name, func(t *testing.T) {
-				tell(t, withWatermark(0), func(t *testing.T, s *story) {
+				tell(t, keepingFinished, func(t *testing.T, s *story) {
 					s.send("job")
 					s.fill(300)
 					sick, healthy := s.others(s.first)[i], s.others(s.first)[1-i]
