@@ -14,7 +14,6 @@ import (
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/storage/retention"
 	"github.com/leasemq/leasemq/internal/system/enginehook"
 	"github.com/leasemq/leasemq/internal/testing/archives"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
@@ -121,8 +120,7 @@ func TestEveryArchiveOpensWhole(t *testing.T) {
 		t.Run("on a nearly full disk", func(t *testing.T) {
 			withArchive(t, a, files, func(t *testing.T, b *archivedBroker) {
 				release := archives.Fill(b.disk)
-				// Without a stated age, the broker may delete the finished messages.
-				b.options.Watermark, b.options.Retention.Age = broker.AutoWatermark, retention.DefaultAge
+				b.options.Watermark = broker.AutoWatermark
 				c := b.start()
 				b.wantNewestFormat()
 				release() // a full disk refuses pops
