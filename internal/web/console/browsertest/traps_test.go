@@ -105,7 +105,7 @@ func TestBigNumbersAreNotRounded(t *testing.T) {
 // The clock of the machine with the browser may be wrong, and that of the broker may have been put back.
 func TestNoTimeIsNegative(t *testing.T) {
 	row := object{"id": "x", "topic": "", "queue": 0, "offset": "0", "sent": time.Now().Add(time.Hour).UTC(), "key": "", "tag": ""}
-	answer := map[string]any{"queues": 1, "looked": 1, "unreadable": "0", "list": listOf(row)}
+	answer := map[string]any{"queues": 1, "looked": 1, "unreadable": "0", "list": listOf(row), "unique": []any{}}
 	w := startWork(t)
 	_, b := openBetween(t, w, map[string]any{"stored": answer})
 	b.open("topics?topic=payments")
