@@ -216,6 +216,11 @@ func (c *Client) Close() error {
 	close(left)
 	c.link.awaitSends(ctx, answered, giveUpAt)
 	c.link.close()
+	if answered != nil {
+		<-answered // all sends have failed by now, but the timer that has failed one may have yet to count it
+	}
+	c.link.logDropped()
+	c.link.lines.Rest(logFlushTimeout)
 	c.heart.stop()
 	return c.link.asyncSends.droppedError()
 }

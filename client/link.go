@@ -510,11 +510,6 @@ func (l *link) close() {
 	<-l.stopped
 	l.logins.Wait()
 	l.resolver.running.Wait()
-	if dropped := l.asyncSends.droppedSoFar(); dropped.count > 0 && !l.asyncSends.logged.Swap(true) {
-		l.log.Error("the client is closed, and has dropped messages of SendAsync without a confirmation",
-			"messages", dropped.count, "possibly_stored", dropped.unknown, "error", dropped.first)
-	}
-	l.lines.Rest(logFlushTimeout)
 }
 
 // roundTrip sends request and decodes the result into answer. Either may be nil if it has no body. After an error,

@@ -189,6 +189,14 @@ func (l *link) awaitSends(quiet context.Context, answered <-chan struct{}, giveU
 	}
 }
 
+// logDropped logs the failures that Close must report, once.
+func (l *link) logDropped() {
+	if dropped := l.asyncSends.droppedSoFar(); dropped.count > 0 && !l.asyncSends.logged.Swap(true) {
+		l.log.Error("the client is closed, and has dropped messages of SendAsync without a confirmation",
+			"messages", dropped.count, "possibly_stored", dropped.unknown, "error", dropped.first)
+	}
+}
+
 // droppedError returns the error of Client.Close.
 func (s *asyncSends) droppedError() error {
 	dropped := s.droppedSoFar()
