@@ -50,11 +50,13 @@ are skipped. If you pass TEXT, the command instead sends those words, joined by 
 message.
 
 --format selects what counts as a message. It is required for a file whose name says that its lines
-are not messages, such as order.json, orders.csv or scan.pdf.
+are not messages, such as order.json, orders.csv or scan.pdf. It is also required if the first line is
+a lone { or [, as in indented JSON.
 
   whole  The entire input, byte for byte, such as a JSON document, an image or an archive.
-  lines  One line. A UTF-8 or UTF-16 byte order mark is removed. If every line ends in \r\n, the \r
-         is removed too. --raw sends the bytes between newlines unchanged.
+  lines  One line of text without a zero byte, in UTF-8 or in the --encoding. A UTF-8 or UTF-16 byte
+         order mark is removed. If every line ends in \r\n, the \r is removed too. --raw sends the
+         bytes between newlines unchanged, even if they are not text.
   jsonl  One JSON object. All fields are optional: body, key, tag, order_key, unique_key, properties
          (an object of strings), priority, invisible ("10m"), start_within ("1h"), replace (true),
          and one of delay ("90s"), deliver_at or at (a time), and delay_level.
@@ -69,7 +71,9 @@ are not messages, such as order.json, orders.csv or scan.pdf.
 
 A file is validated before anything is sent, so a file with an error sends nothing. Input from a
 pipe is sent as it arrives: its first line decides whether \r is removed, and the messages before an
-error are stored. If a send is interrupted, standard error names the --from-line at which to resume.
+error are stored. With --format lines, only the first line of a pipe must be text; later ones are sent
+unchanged, with a warning. If a send is interrupted, standard error names the --from-line at which to
+resume.
 
 --delay, --at and --delay-level delay the messages. The command then prints the ID of each stored
 message on its own line (with -o json, in the field "delayed"). 'leasemq delay recall' takes these

@@ -102,13 +102,15 @@ func (f *sendFlags) options() messagefile.Options {
 	return messagefile.Options{
 		Format: f.format.value, Encoding: f.encoding, Raw: f.raw, Topic: f.topic, Duration: parseDuration,
 		Moment: func(s string) (time.Time, error) { return parseMoment(s, time.Now()) },
+
+		ImpliedFormat: !f.formatGiven,
 	}
 }
 
 // check validates a whole file before anything is sent, and returns the options for reading it a second time.
 func (s *sending) check(ctx context.Context, in *sendInput) (messagefile.Options, error) {
 	o := s.flags.options()
-	o.KeepCR = true
+	o.KeepCR, o.CheckAllLines = true, true
 	r, err := messagefile.New(in.whole(), o)
 	if err != nil {
 		return o, err
@@ -178,8 +180,7 @@ func (s *sending) noteSeen(seen *messagefile.Seen) {
 	if seen.NotText > 0 {
 		s.app.note(
 			"leasemq: %s not UTF-8 text, the first is line %d: they are sent unchanged. To convert text to UTF-8, name "+
-				"its encoding, as in --encoding windows-1252 or --encoding utf-16le; unpack a compressed file, and save a "+
-				"workbook as CSV; if it is a binary file, "+wholeAdvice,
+				"its encoding, as in --encoding windows-1252",
 			countedAs(seen.NotText, "line is", "lines are"), seen.FirstNotText)
 	}
 }

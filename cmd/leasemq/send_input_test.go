@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"compress/gzip"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -49,6 +50,7 @@ func TestFileWithAFaultSendsNothing(t *testing.T) {
 			{"csv", "key,body,properties.amount\na,x,1\nTotal,,1\n", `line 3: the row "Total"`, nil},
 			{"csv", "key,body,properties.amount\n,,$\na,x,1\n", `line 2: the row "$"`, nil},
 			{"lines", "1\r2\r", "line 1: ", nil},
+			{"lines", "1\n2\n\xfc\n", "line 3: the input is not UTF-8", nil},
 			{"lines", "1\n2\n", "line 2: ", []string{"--unique-key", "u"}},
 		} {
 			name := saved(t, c.text)
@@ -185,6 +187,47 @@ func TestFileWhoseNameSaysThatItIsNotLinesNeedsAFormat(t *testing.T) {
 			if (r.code == exitUsage) != (x.note != "") || (r.code == exitOK) != (x.note == "") || !strings.Contains(r.stderr, x.note) {
 				t.Errorf("%s %v: %q", x.name, x.more, r.stderr)
 			}
+		}
+	})
+}
+
+func TestInputWhoseLinesAreNotMessagesSendsNothing(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := oneQueue(t)
+		var archive bytes.Buffer
+		w := gzip.NewWriter(&archive)
+		fmt.Fprint(w, "a\nb\n")
+		w.Close()
+		for input, says := range map[string]string{
+			archive.String():                  "--raw",
+			"a\x00\n\x00b\x00\n\x00":          "--encoding utf-16le",
+			"{\n  \"a\": 1,\n  \"b\": 2\n}\n": "--format whole",
+			"\ufeff[\r\n  1\r\n]\r\n":         "--format jsonl",
+		} {
+			send := []string{"send", "--topic", "t", "--addr", b.Addr}
+			fromPipe := leasemq(t, strings.NewReader(input), send...)
+			fromFile := leasemq(t, nil, append(send, "--file", saved(t, input))...)
+			for _, r := range []result{fromPipe, fromFile} {
+				if r.code != exitError || !strings.Contains(r.stderr, "line 1: ") || !strings.Contains(r.stderr, says) {
+					t.Errorf("%q: exit code %d, %s", input, r.code, r.stderr)
+				}
+			}
+		}
+		if got := popAll(t, b, "g"); got != "" {
+			t.Errorf("stored is %q", got)
+		}
+	})
+}
+
+func TestOddLinesAreSentOnRequestOrInTheMiddleOfAPipe(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := oneQueue(t)
+		at(t, b, "", "send", "--topic", "t", "--raw", "--file", saved(t, "\xff\x00\n"))
+		at(t, b, "{\n", "send", "--topic", "t", "--format", "lines")
+		at(t, b, "", "send", "--topic", "t", "[")
+		wantAll(t, at(t, b, "a\n\xff\nb\n", "send", "--topic", "t").stderr, "not UTF-8 text, the first is line 2")
+		if got, want := popAll(t, b, "g"), "\xff\x00\n{\n[\na\n\xff\nb\n"; got != want {
+			t.Errorf("stored is %q, not %q", got, want)
 		}
 	})
 }

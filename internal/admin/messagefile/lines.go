@@ -2,7 +2,9 @@ package messagefile
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
+	"fmt"
 	"unicode/utf8"
 
 	"github.com/leasemq/leasemq/client"
@@ -13,10 +15,10 @@ import (
 // An empty line is an empty message, except at the end of the input, where editors leave such lines. An empty line that
 // follows text is therefore held back until more text arrives. An input that has only empty lines yields them all.
 type lines struct {
-	from   *lineReader
-	raw    bool
-	keepCR bool
-	seen   *Seen
+	from    *lineReader
+	options *Options
+	keepCR  bool
+	seen    *Seen
 
 	held    int    // empty lines that were read but not returned yet
 	behind  []byte // the line that follows them
@@ -24,7 +26,13 @@ type lines struct {
 	text    bool   // some line was not empty
 }
 
-var errOnlyCR = errors.New(`the lines end in \r alone: save the file with \n or \r\n, or pass --format whole to send it as one message`)
+var (
+	errOnlyCR = errors.New(`the lines end in \r alone: save the file with \n or \r\n, or pass --format whole to send it as one message`)
+
+	errNotText      = errors.New("the input is not UTF-8, or has a zero byte")
+	errIndentedJSON = errors.New("the input begins like indented JSON, so it needs --format: --format whole sends it as " +
+		"one message, --format jsonl reads messages from it, and --format lines sends each line")
+)
 
 func (l *lines) next() (*client.Message, int, error) {
 	if l.held > 0 {
@@ -40,12 +48,15 @@ func (l *lines) next() (*client.Message, int, error) {
 		if err != nil {
 			return nil, 0, err
 		}
-		if !l.raw && l.from.line == 1 && !l.from.ended && bytes.Contains(line, []byte("\r")) {
+		if !l.options.Raw && l.from.line == 1 && !l.from.ended && bytes.Contains(line, []byte("\r")) {
 			return nil, 0, at(1, errOnlyCR)
 		}
 		line = l.trimmed(line)
+		if err := l.check(line); err != nil {
+			return nil, 0, at(l.from.line, err)
+		}
 		switch {
-		case len(line) == 0 && l.text && !l.raw:
+		case len(line) == 0 && l.text && !l.options.Raw:
 			l.held++
 			continue
 		case l.held > 0:
@@ -57,19 +68,32 @@ func (l *lines) next() (*client.Message, int, error) {
 	}
 }
 
-// trimmed removes the \r of a Windows line ending, unless it is to be kept, and notes in l.seen what is unusual about
-// the line.
+// check returns an error if a line shows that the lines of the input are not messages.
+func (l *lines) check(line []byte) error {
+	if !l.text && l.options.ImpliedFormat {
+		if word := string(bytes.TrimSpace(line)); word == "{" || word == "[" {
+			return errIndentedJSON
+		}
+	}
+	if l.options.Raw || utf8.Valid(line) && bytes.IndexByte(line, 0) < 0 {
+		return nil
+	}
+	if !l.text || l.options.CheckAllLines {
+		return fmt.Errorf("%w: %s. --format whole sends the input as one message, and --raw sends its lines unchanged",
+			errNotText, l.options.textAdvice())
+	}
+	l.seen.NotText++
+	l.seen.FirstNotText = cmp.Or(l.seen.FirstNotText, l.from.line)
+	return nil
+}
+
+// trimmed removes the \r of a Windows line ending, unless it is to be kept, and counts the line endings in l.seen.
 func (l *lines) trimmed(line []byte) []byte {
-	if l.raw {
+	if l.options.Raw {
 		return line
 	}
 	if l.from.ended {
 		l.seen.Lines++
-	}
-	if !utf8.Valid(line) || bytes.IndexByte(line, 0) >= 0 {
-		if l.seen.NotText++; l.seen.NotText == 1 {
-			l.seen.FirstNotText = l.from.line
-		}
 	}
 	text, hasCR := bytes.CutSuffix(line, []byte("\r"))
 	switch {

@@ -13,7 +13,9 @@ import (
 	"testing/iotest"
 	"time"
 
+	"golang.org/x/text/encoding"
 	"golang.org/x/text/encoding/charmap"
+	"golang.org/x/text/encoding/simplifiedchinese"
 	"golang.org/x/text/encoding/unicode"
 
 	"github.com/leasemq/leasemq/client"
@@ -90,14 +92,19 @@ func TestLinesAsPeopleSaveThem(t *testing.T) {
 		{"\n\n", []string{"1:", "2:"}},
 		{"a\nb\r\n", []string{"1:a", "2:b\r"}},
 		{"a \n \n", []string{"1:a ", "2: "}},
-		{"a\x00\xff\n", []string{"1:a\x00\xff"}},
-		{"\xef\xbb\xbfa\xff\n", []string{"1:a\xff"}},
-		{"\x1f\x8b\x08\x00", []string{"1:\x1f\x8b\x08\x00"}},
-		{"\xef", []string{"1:\xef"}},
-		{"\xff", []string{"1:\xff"}},
+		{"a\n\x00\xff\n", []string{"1:a", "2:\x00\xff"}},
+		{"\xef\xbb\xbfa\n\xff\n", []string{"1:a", "2:\xff"}},
 	} {
 		if got, _, err := readAll(t, c.input, options("lines")); err != nil || !slices.Equal(got, c.want) {
 			t.Errorf("%q is read as %q, not %q; %v", c.input, got, c.want, err)
+		}
+	}
+}
+
+func TestAFirstLineThatIsNotTextIsRefused(t *testing.T) {
+	for _, input := range []string{"a\x00\n", "\xef\xbb\xbfa\xff\n", "\x1f\x8b\x08\x00", "\xef", "\xff", "\r\n\n\xff\n"} {
+		if _, _, err := readAll(t, input, options("lines")); !errors.Is(err, errNotText) {
+			t.Errorf("%q: %v", input, err)
 		}
 	}
 }
@@ -122,7 +129,7 @@ func TestLinesTellWhatTheyAre(t *testing.T) {
 
 // A pipe that gives one line and falls silent has given one message.
 func TestLinesOfALivePipe(t *testing.T) {
-	for _, first := range []string{"\n", "a\n", "P\n", "\xff\n"} {
+	for _, first := range []string{"\n", "a\n", "P\n", "ü\n"} {
 		silent := errors.New("waits for more")
 		r, err := New(io.MultiReader(strings.NewReader(first), iotest.ErrReader(silent)), options("lines"))
 		if err != nil {
@@ -162,7 +169,7 @@ func TestTextInOtherEncodings(t *testing.T) {
 		}
 		o := options(c.format)
 		ansi := encoded(t, charmap.Windows1252.NewEncoder().String, c.text)
-		if _, _, err := readAll(t, ansi, o); c.format != "lines" && (err == nil || !strings.Contains(err.Error(), "--encoding windows-1252")) {
+		if _, _, err := readAll(t, ansi, o); err == nil || !strings.Contains(err.Error(), "--encoding windows-1252") {
 			t.Errorf("%s in windows-1252: %v", c.format, err)
 		}
 		o.Encoding = "windows-1252"
@@ -170,12 +177,8 @@ func TestTextInOtherEncodings(t *testing.T) {
 			t.Errorf("%s in windows-1252 is read as %q, %v", c.format, got, err)
 		}
 		unmarked := encoded(t, unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM).NewEncoder().String, c.text)
-		_, seen, err := read(strings.NewReader(unmarked), options(c.format))
-		if c.format == "lines" {
-			if err != nil || seen.FirstNotText != 1 {
-				t.Errorf("lines in utf-16 without its mark: seen %+v, %v", seen, err)
-			}
-		} else if err == nil || !strings.Contains(err.Error(), "--encoding utf-16le") {
+		_, _, err := read(strings.NewReader(unmarked), options(c.format))
+		if err == nil || !strings.Contains(err.Error(), "--encoding utf-16le") {
 			t.Errorf("%s in utf-16 without its mark: %v", c.format, err)
 		}
 		o.Encoding = "utf-16le"
@@ -193,6 +196,33 @@ func TestBytesThatTheNamedEncodingLacksAreRefused(t *testing.T) {
 		o.Encoding = "shift_jis"
 		if _, _, err := readAll(t, "body\n\xfd\n", o); !errors.Is(err, errReplaced) || !strings.HasPrefix(err.Error(), "line 2: ") {
 			t.Errorf("%s: %v", format, err)
+		}
+	}
+}
+
+func TestAReplacementCharacterInTheInputIsKept(t *testing.T) {
+	text := "a\ufffd😀\ufffd\n" + strings.Repeat("\ufffdx", 5000) + "\n"
+	want, _, _ := readAll(t, text, options("lines"))
+	for name, e := range map[string]encoding.Encoding{
+		"":         unicode.UTF16(unicode.LittleEndian, unicode.UseBOM),
+		"utf-8":    unicode.UTF16(unicode.BigEndian, unicode.UseBOM),
+		"utf-16le": unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM),
+		"gb18030":  simplifiedchinese.GB18030,
+	} {
+		o := options("lines")
+		o.Encoding = name
+		if got, _, err := readAll(t, encoded(t, e.NewEncoder().String, text), o); err != nil || !slices.Equal(got, want) {
+			t.Errorf("%v is read as %.40q, %v", e, got, err)
+		}
+	}
+}
+
+func TestInvalidUTF16IsRefusedAtItsLine(t *testing.T) {
+	const validLine = "\xff\xfe\xfd\xff\n\x00"
+	for name, rest := range map[string]string{"a lone surrogate": "\x00\xd8a\x00", "half a character": "a"} {
+		_, _, err := readAll(t, validLine+rest, options("lines"))
+		if !errors.Is(err, errReplaced) || !strings.HasPrefix(err.Error(), "line 2: ") {
+			t.Errorf("%s: %v", name, err)
 		}
 	}
 }

@@ -26,6 +26,12 @@ type Options struct {
 	// KeepCR keeps the \r of lines that end in \r\n. Otherwise the first line decides: if it ends in \r\n, every line
 	// loses its \r.
 	KeepCR bool
+	// CheckAllLines refuses every line that is not text, for the format lines. Otherwise only the first line that is not
+	// empty is refused, so that one bad byte cannot end a stream, and Seen counts the others.
+	CheckAllLines bool
+	// ImpliedFormat says that the user has not chosen the format lines. The first line that is not empty must then not be
+	// a lone { or [.
+	ImpliedFormat bool
 
 	Topic    string // the destination; a message that names another topic is refused
 	Duration func(string) (time.Duration, error)
@@ -55,7 +61,7 @@ type Reader struct {
 type Seen struct {
 	Lines, CRLF  int // lines that a newline ends, and how many of them end in \r\n
 	KeptCR       int // how many of the latter have kept their \r
-	NotText      int // lines that are not valid UTF-8, or contain a zero byte
+	NotText      int // lines that were returned although they are not valid UTF-8, or contain a zero byte
 	FirstNotText int // the number of the first of them
 
 	NoBodyColumn bool     // the table has no column for bodies
@@ -97,7 +103,7 @@ func New(input io.Reader, o Options) (*Reader, error) {
 	}
 	switch o.Format {
 	case "lines":
-		r.format = &lines{from: newLineReader(from, bufferBytes, codec.MaxDecompressed), raw: o.Raw, keepCR: o.Raw || o.KeepCR, seen: &r.Seen}
+		r.format = &lines{from: newLineReader(from, bufferBytes, codec.MaxDecompressed), options: &o, keepCR: o.KeepCR, seen: &r.Seen}
 	case "whole":
 		r.format = &whole{from: from, most: codec.MaxDecompressed}
 	case "jsonl":

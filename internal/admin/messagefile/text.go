@@ -40,7 +40,7 @@ func toUTF8(input *bufio.Reader, o *Options) (io.Reader, error) {
 	}
 	var decoder transform.Transformer = transform.Nop // the decoder of UTF-8 would replace invalid bytes
 	if named != unicode.UTF8 {
-		decoder = transform.Chain(named.NewDecoder(), replacementValidator{})
+		decoder = newStrictDecoder(named)
 	}
 	// BOMOverride waits for three bytes, which would hold back a shorter first line of a pipe.
 	head, err := input.Peek(1)
@@ -50,8 +50,9 @@ func toUTF8(input *bufio.Reader, o *Options) (io.Reader, error) {
 	switch {
 	case err != nil && err != io.EOF:
 		return nil, err
-	case string(head) == "\xff\xfe", string(head) == "\xfe\xff": // BOMOverride brings its own decoder for UTF-16
-		decoder = transform.Chain(unicode.BOMOverride(decoder), replacementValidator{})
+	case markedUTF16[string(head)] != nil: // the decoder of BOMOverride is not strict
+		decoder = newStrictDecoder(markedUTF16[string(head)])
+		input.Discard(len(head))
 	case !bytes.Contains(head, []byte("\n")):
 		decoder = unicode.BOMOverride(decoder)
 	}
@@ -65,15 +66,37 @@ const replacement = string(utf8.RuneError)
 
 var errReplaced = errors.New("a character that the encoding does not have: is it the right one?")
 
-// replacementValidator fails at U+FFFD, which a decoder silently writes for bytes that it cannot read.
-type replacementValidator struct{ transform.NopResetter }
+// markedUTF16 has the encoding for each byte order mark of UTF-16.
+var markedUTF16 = map[string]encoding.Encoding{
+	"\xff\xfe": unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM),
+	"\xfe\xff": unicode.UTF16(unicode.BigEndian, unicode.IgnoreBOM),
+}
 
-func (replacementValidator) Transform(dst, src []byte, atEOF bool) (nDst, nSrc int, err error) {
-	valid, _, found := bytes.Cut(src, []byte(replacement))
-	if nDst, nSrc, err = transform.Nop.Transform(dst, valid, atEOF); found && err == nil {
-		err = errReplaced
+// strictDecoder fails where a decoder silently writes U+FFFD for bytes that it cannot read. A U+FFFD that the input
+// really contains differs from those in that it encodes back to the input.
+type strictDecoder struct {
+	transform.Transformer
+	encoder *encoding.Encoder
+}
+
+func newStrictDecoder(e encoding.Encoding) strictDecoder {
+	return strictDecoder{e.NewDecoder(), e.NewEncoder()}
+}
+
+func (d strictDecoder) Transform(dst, src []byte, atEOF bool) (nDst, nSrc int, err error) {
+	nDst, nSrc, err = d.Transformer.Transform(dst, src, atEOF)
+	for checked := 0; ; {
+		i := bytes.Index(dst[checked:nDst], []byte(replacement))
+		if i < 0 {
+			return nDst, nSrc, err
+		}
+		end := checked + i + len(replacement)
+		encoded, encodeErr := d.encoder.Bytes(dst[checked:end])
+		if encodeErr != nil || !bytes.HasPrefix(src, encoded) {
+			return checked + i, nSrc, errReplaced
+		}
+		checked, src = end, src[len(encoded):]
 	}
-	return nDst, nSrc, err
 }
 
 // textReader adds the line and a remedy to the errors of the validators.
