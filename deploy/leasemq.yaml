@@ -146,8 +146,8 @@ limit:
 # Default: only localhost
 #http-host: ""
 
-# IP ADDRESSES or networks of reverse proxies, separated by commas; --http and --api take the address of their clients
-# from X-Forwarded-For. Possible: ADDRESSES. Default: none
+# IP ADDRESSES or networks of reverse proxies, separated by commas; their HTTP requests count as remote, and
+# X-Forwarded-For names their clients. Possible: ADDRESSES. Default: none
 #trusted-proxy: 127.0.0.1
 
 # file whose first line is the bearer token that requests for metrics must present. Possible: a file. Default: this

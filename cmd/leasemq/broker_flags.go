@@ -78,8 +78,8 @@ func defineBrokerFlags(flags *pflag.FlagSet, f *server.Config) {
 	flags.StringSliceVar(&f.HTTPHosts, "http-host", nil,
 		"host `NAMES` under which a reverse proxy serves --http, --console or --api, separated by commas (default: only localhost)")
 	flags.StringSliceVar(&f.TrustedProxies, "trusted-proxy", nil,
-		"IP `ADDRESSES` or networks of reverse proxies, separated by commas; --http and --api take the address of "+
-			"their clients from X-Forwarded-For (default: none)")
+		"IP `ADDRESSES` or networks of reverse proxies, separated by commas; their HTTP requests count as remote, "+
+			"and X-Forwarded-For names their clients (default: none)")
 	flags.StringVar(&f.MetricsTokenFile, "metrics-token-file", "",
 		"`FILE` whose first line is the bearer token that requests for metrics must present (default: this "+
 			"machine needs none)")

@@ -385,3 +385,20 @@ func TestAProxyOnTheSameMachineOpensNothingWithoutUsers(t *testing.T) {
 		}
 	}
 }
+
+func TestATrustedProxyThatAddsNoHeaderOpensNothingWithoutUsers(t *testing.T) {
+	t.Parallel()
+	b := startBroker(t, testdir.New(t), "", "--http", "127.0.0.1:0", "--api", "127.0.0.1:0", "--trusted-proxy", "127.0.0.1")
+	api, _ := apiOf(t, b)
+	if code, text, err := post(http.DefaultClient, api+"/v1/topics/jobs/messages?create=true", "x"); code != http.StatusUnauthorized {
+		t.Errorf("a send got %d %s, %v", code, text, err)
+	}
+	page := metricsAt.FindStringSubmatch(b.LastLines())[1]
+	for path, want := range map[string]int{
+		"/api/groups": http.StatusUnauthorized, "/metrics": http.StatusForbidden, "/readyz": http.StatusOK,
+	} {
+		if code, text := getHTTP(t, page+path); code != want {
+			t.Errorf("%s: got %d %.100s, want %d", path, code, text, want)
+		}
+	}
+}

@@ -52,7 +52,8 @@ func (a *access) metrics(next http.Handler) http.Handler {
 		if token == "" {
 			if !a.anywhere && webport.IsRemote(r) {
 				writeText(w, http.StatusForbidden, "other machines need a token for metrics, and the broker has none: "+
-					"it needs the setting metrics-token-file. On its own machine, ask for localhost without a proxy")
+					"it needs the setting metrics-token-file. On its own machine, ask for localhost without a proxy, "+
+					"from an address that the setting trusted-proxy does not name")
 				return
 			}
 			next.ServeHTTP(w, r)

@@ -40,15 +40,17 @@ type proxiedKey struct{}
 var unknownClient = netip.IPv4Unspecified()
 
 // Resolve returns a handler that passes requests to next. In a request from a trusted proxy, RemoteAddr becomes the
-// address that the proxy reports, with the port 0. A request that has passed any proxy never keeps a loopback address.
+// address that the proxy reports, with the port 0. A request never keeps a loopback address if it comes from the address
+// of a trusted proxy, whatever its headers say, or if its headers show another proxy.
 func (p Proxies) Resolve(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		client, hops := hostOf(r.RemoteAddr), r.Header["X-Forwarded-For"]
-		isProxied := len(hops) > 0 && p.trusts(client)
+		isFromProxy := p.trusts(client)
+		isProxied := isFromProxy && len(hops) > 0
 		if isProxied {
 			client = p.clientOf(client, strings.Join(hops, ","))
 		}
-		isUnknown := client.IsLoopback() && hasPassedProxy(r)
+		isUnknown := client.IsLoopback() && (isFromProxy || hasPassedProxy(r))
 		if isUnknown {
 			client = unknownClient
 		}

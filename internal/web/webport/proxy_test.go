@@ -27,6 +27,20 @@ func TestOnlyTrustedProxiesReportAnAddress(t *testing.T) {
 	}
 }
 
+// By default, nginx and HAProxy add no header, and the caller chooses Host.
+func TestEveryRequestFromATrustedProxyIsRemote(t *testing.T) {
+	proxies, _ := ParseProxies("127.0.0.2")
+	for peer, wantRemote := range map[string]bool{"127.0.0.2:1": true, "127.0.0.1:1": false} {
+		isRemote := !wantRemote
+		proxies.Resolve(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			isRemote = IsRemote(r)
+		})).ServeHTTP(nil, &http.Request{RemoteAddr: peer, Host: "localhost"})
+		if isRemote != wantRemote {
+			t.Errorf("a request from %s counts as remote: %v", peer, isRemote)
+		}
+	}
+}
+
 func TestARequestThroughALocalProxyIsRemote(t *testing.T) {
 	for _, x := range []struct {
 		host, header string
