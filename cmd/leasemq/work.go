@@ -46,11 +46,13 @@ LEASEMQ_WORK_SOCKET instead. docs/reference/work-protocol.md describes the lines
 
 When a job is cancelled or loses its lease, its process group gets SIGTERM and then SIGKILL. SIGTERM or SIGINT
 shuts the worker down gracefully. A second signal ends it and its processes at once. If a service manager signals
-all processes, the jobs whose commands then exit are released, whatever the exit code.
+all processes, the jobs whose commands then exit are released, whatever the exit code, unless they die of SIGKILL.
+
+A worker that cannot reach the broker at its start waits for it, unless it has --until-empty and no --health. A
+refused login or certificate ends it.
 
 With --health, /readyz succeeds once all processes have started and registered with the broker, and until the
-shutdown. /healthz succeeds while the worker runs. An outage of the broker changes neither, and a worker that
-starts during an outage waits instead of exiting.`
+shutdown. /healthz succeeds while the worker runs. An outage of the broker changes neither.`
 
 const guardCommandName = "work-guard"
 
@@ -152,17 +154,20 @@ func (a *app) runWork(ctx context.Context, o work.Options, healthAddr string) er
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 
 	defer a.startClientLog().Rest(logFlushTimeout)
-	dial := a.dial
 	if healthAddr != "" {
-		o.Health, dial = work.NewHealth(ctx, o), a.dialThroughOutage
+		o.Health = work.NewHealth(ctx, o)
 		stop, err := a.serveHealth(healthAddr, o.Health.Handler(), "/healthz and /readyz")
 		if err != nil {
 			return err
 		}
 		defer stop()
 	}
+	dial, waits := a.dial, !o.UntilEmpty || healthAddr != ""
+	if waits {
+		dial = a.dialThroughOutage
+	}
 	c, err := dial(ctx)
-	if healthAddr != "" && errors.Is(err, context.Canceled) {
+	if waits && errors.Is(err, context.Canceled) {
 		return nil // the worker was shut down while it waited for the broker
 	}
 	if err != nil {

@@ -110,3 +110,23 @@ func TestWorkWithAHealthPortExitsForMistakes(t *testing.T) {
 		}
 	}
 }
+
+func TestWorkWaitsForTheNetworkUnlessItEndsWhenEmpty(t *testing.T) {
+	t.Parallel()
+	w := newWorkTest(t)
+	w.sendText("x")
+	w.broker.Kill()
+	const unknownName = "mq.onion" // resolvers refuse this domain without a query
+	p := w.start("cat >body; echo >>body", "--timeout", "1s")
+	unresolved := w.start("cat", "--addr", unknownName)
+	w.start("cat", "--addr", unknownName, "--until-empty").wantExit(exitError)
+
+	w.awaitLog(unresolved, "waiting for the broker", 2)
+	unresolved.cmd.Process.Signal(syscall.SIGTERM)
+	unresolved.wantExit(exitOK)
+
+	w.awaitLog(p, "waiting for the broker", 1)
+	w.broker = startBroker(t, w.broker.Dir, w.broker.Addr)
+	w.awaitLines("body", 1)
+	w.wantFile("body", "x\n")
+}

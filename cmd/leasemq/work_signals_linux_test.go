@@ -8,6 +8,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/leasemq/leasemq/client"
 )
 
 // startWith is start with attributes for the worker's process.
@@ -163,6 +165,26 @@ func TestWorkReleasesJobsThatEndWithASignalToAllProcesses(t *testing.T) {
 			if b := w.backlog(); b.Ready != 1 || len(w.attempts(sent)) > 0 {
 				t.Errorf("the job was not released: %+v", b)
 			}
+		})
+	}
+}
+
+// systemd stops a unit as soon as the kernel picks one of its processes for lack of memory. That process can take longer
+// to die than the signal takes to arrive.
+func TestWorkChargesAJobThatIsKilledBesideASignalToAllProcesses(t *testing.T) {
+	t.Parallel()
+	const broadcast = "kill $PPID $LEASEMQ_WORK_GUARD;"
+	for name, c := range map[string]struct{ script, flag, says string }{
+		"per message":    {broadcast + "kill -9 $$", "--workers=1", "signal: killed"},
+		"behind a shell": {broadcast + "sh -c 'kill -9 $$'; exit", "--workers=1", "exit status 137"},
+		"persistent":     {"ready; next;" + broadcast + "kill -9 $$", "--persistent", "signal: killed"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorkTest(t, "--max-failures", "1")
+			sent := w.sendText("x")
+			w.start(c.script, c.flag).wantExit(exitOK)
+			w.wantDead(sent, client.AttemptFailed, c.says)
 		})
 	}
 }

@@ -20,7 +20,7 @@ func (c *child) outcomeAfterExit(ctx context.Context, j *job) error {
 		return j.stack.traced(context.Cause(ctx))
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
-	case j.offset >= c.readBytes, c.stoppedForJob.Load(), c.blameless, c.runner.broadcast.hasHappened():
+	case j.offset >= c.readBytes, c.stoppedForJob.Load(), c.blameless, c.runner.followsBroadcast(c.process):
 		return errRelease
 	case c.runner.stopping.Err() != nil && !c.signalled.Load() && c.cmd.ProcessState.Success():
 		return errRelease // many programs answer the signal of a service manager by exiting with 0

@@ -62,7 +62,7 @@ func (r *runner) runOnce(ctx context.Context, l *lease) error {
 	switch code := p.cmd.ProcessState.ExitCode(); {
 	case p.signalled.Load(): // many programs exit with 0 after SIGTERM although their work is unfinished
 		return context.Cause(ctx)
-	case code != ExitPostpone && r.broadcast.hasHappened():
+	case code != ExitPostpone && r.followsBroadcast(p):
 		return errRelease
 	case code == 0:
 		r.attachStdout(l, p.stdout)

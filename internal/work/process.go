@@ -215,6 +215,14 @@ func (r *runner) endedByShutdown(p *process) bool {
 		closedWithin(r.stopping.Done(), shutdownSkew)
 }
 
+// followsBroadcast reports whether a signal to all processes can explain how the child has ended. It cannot explain
+// SIGKILL, whichever this process notices first: systemd stops a unit as soon as the kernel picks one of its processes
+// for lack of memory, and a large process takes long to die.
+func (r *runner) followsBroadcast(p *process) bool {
+	wasKilled := p.diedOf(syscall.SIGKILL) && !p.signalled.Load()
+	return !wasKilled && r.broadcast.hasHappened()
+}
+
 // exitText says how the child ended, followed by as much of its standard error as the broker stores.
 func (p *process) exitText() string {
 	text := p.cmd.ProcessState.String()
