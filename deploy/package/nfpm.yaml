@@ -31,6 +31,7 @@ contents:
   - {src: package/leasemq.service, dst: /usr/lib/systemd/system/leasemq.service, file_info: {mode: 0644}}
   - {src: package/leasemq-outbox@.service, dst: /usr/lib/systemd/system/leasemq-outbox@.service, file_info: {mode: 0644}}
   - {src: package/leasemq-standby.service, dst: /usr/lib/systemd/system/leasemq-standby.service, file_info: {mode: 0644}}
+  - {src: package/leasemq-worker@.service, dst: /usr/lib/systemd/system/leasemq-worker@.service, file_info: {mode: 0644}}
   - {src: man/, dst: /usr/share/man/man1, type: tree}
   - {src: completions/leasemq.bash, dst: /usr/share/bash-completion/completions/leasemq}
   - {src: completions/leasemq.zsh, dst: /usr/share/zsh/vendor-completions/_leasemq, packager: deb}
