@@ -6,6 +6,7 @@
 //
 //	go run ./bench/features                                           # the checkout beside the previous release
 //	go run ./bench/features --rows '^ordered.*/go/' --rounds 5 --control # some rows; --list prints their names
+//	go run ./bench/features --bodies json --flush-delay 2ms --network-delay 1ms --nodes 3 # as in a cloud; needs root
 //
 // It needs Linux, git, and Python with the dependencies of leasemq[tasks].
 package main
@@ -14,6 +15,8 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"os"
@@ -27,18 +30,25 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/internal/bench/rig"
+	"github.com/leasemq/leasemq/internal/bench/slow"
 	"github.com/leasemq/leasemq/internal/bench/versions"
 )
 
 // trialPackage has the rows. It is compiled against each version's client.
 const trialPackage = "bench/features/trial"
 
+// minBodyBytes leaves room for a job's number in the smallest event.
+const minBodyBytes = 32
+
 type options struct {
 	candidate, previous, rows string
 	rounds                    int
 	scale                     float64
 	limit                     time.Duration
-	control, list             bool
+	control, list, noPlain    bool
+	bodies                    string
+	bodyBytes, nodes          int
+	slow                      slow.Setting
 }
 
 func main() {
@@ -69,17 +79,38 @@ func newCommand() *cobra.Command {
 	flags.BoolVar(&o.control, "control", false, "run the candidate twice in each round, to show the noise")
 	flags.Float64Var(&o.scale, "scale", 1, "multiply the number of jobs of each row by this `FACTOR`")
 	flags.DurationVar(&o.limit, "limit", 15*time.Second, "end a measurement after this time, and print bounds for it")
+	flags.BoolVar(&o.noPlain, "no-plain", false, "leave out the plain paths that --rows does not match")
+	flags.StringVar(&o.bodies, "bodies", "random", "`KIND` of bodies: random, or json for events that vary")
+	flags.IntVar(&o.bodyBytes, "body-bytes", 200, "mean size of a body, except in the rows with large bodies")
+	flags.IntVar(&o.nodes, "nodes", 1, "1 for a single broker, or 3 for a cluster")
+	var slowFlags flag.FlagSet
+	o.slow.AddFlags(&slowFlags)
+	flags.AddGoFlagSet(&slowFlags)
 	return c
 }
 
-func run(ctx context.Context, o options, out, progress io.Writer) error {
+func (o options) check() error {
+	switch {
+	case o.rounds < 1 || o.scale <= 0 || o.limit <= 0:
+		return errors.New("--rounds, --scale and --limit must be positive")
+	case o.bodies != "random" && o.bodies != "json":
+		return fmt.Errorf("--bodies must be random or json, not %q", o.bodies)
+	case o.bodyBytes < minBodyBytes:
+		return fmt.Errorf("--body-bytes must be at least %d", minBodyBytes)
+	case o.nodes != 1 && o.nodes != 3:
+		return errors.New("--nodes must be 1 or 3")
+	}
+	return o.slow.Check()
+}
+
+func run(ctx context.Context, o options, out, progress io.Writer) (err error) {
 	began := time.Now()
 	pattern, err := regexp.Compile(o.rows)
 	if err != nil {
 		return fmt.Errorf("--rows: %w", err)
 	}
-	if o.rounds < 1 || o.scale <= 0 || o.limit <= 0 {
-		return fmt.Errorf("--rounds, --scale and --limit must be positive")
+	if err := o.check(); err != nil {
+		return err
 	}
 	r := runner{options: o, progress: progress}
 	if r.builder, err = versions.NewBuilder(ctx); err != nil {
@@ -89,6 +120,13 @@ func run(ctx context.Context, o options, out, progress io.Writer) error {
 		return err
 	}
 	defer os.RemoveAll(r.dir)
+	if o.slow.NeedsMachine() && !o.list {
+		if r.machine, err = slow.Open(o.slow, r.dir); err != nil {
+			return err
+		}
+		defer func() { err = errors.Join(err, r.machine.Close()) }()
+		fmt.Fprintln(out, r.machine.Measured)
+	}
 	if err := r.build(ctx, candidate, o.candidate); err != nil {
 		return err
 	}
@@ -111,7 +149,7 @@ func run(ctx context.Context, o options, out, progress io.Writer) error {
 		r.programs[control] = r.programs[candidate]
 	}
 	numFailed := r.runRounds(ctx, rows)
-	printTable(out, rows)
+	printTable(out, rows, o.slow)
 	fmt.Fprintf(out, "\nThe run took %v.\n", time.Since(began).Round(time.Second))
 	if numFailed > 0 {
 		return fmt.Errorf("failed trials: %d", numFailed)
@@ -123,6 +161,7 @@ type runner struct {
 	options
 	builder  versions.Builder
 	dir      string
+	machine  *slow.Machine    // nil if the trials run directly on this one
 	programs [numSides]string // each side's trial program; empty if the side does not run
 	progress io.Writer
 }
@@ -136,13 +175,14 @@ func (r *runner) build(ctx context.Context, s side, commit string) error {
 // selectRows returns the rows that match, and their plain paths.
 func (r *runner) selectRows(ctx context.Context, pattern *regexp.Regexp) ([]*row, error) {
 	var all, selected []*row
-	if err := decodeOutput(ctx, &all, r.programs[candidate], fmt.Sprint("-scale=", r.scale)); err != nil {
+	if err := r.decodeOutput(ctx, &all, r.programs[candidate], fmt.Sprint("-scale=", r.scale)); err != nil {
 		return nil, err
 	}
 	isNeeded := map[string]bool{}
 	for _, row := range all {
 		if pattern.MatchString(row.Name) {
-			isNeeded[row.Name], isNeeded[row.Plain] = true, true
+			isNeeded[row.Name] = true
+			isNeeded[row.Plain] = isNeeded[row.Plain] || !r.noPlain
 		}
 	}
 	for _, row := range all {
@@ -186,20 +226,33 @@ func (r *runner) runTrial(ctx context.Context, row *row, s side) (result, error)
 	data := filepath.Join(r.dir, "data")
 	defer os.RemoveAll(data)
 	measured := result{jobs: row.Jobs}
-	err := decodeOutput(ctx, &measured, r.programs[s], "-row="+row.Name, "-data="+data, "-python="+r.builder.Python,
-		fmt.Sprint("-scale=", r.scale), fmt.Sprint("-limit=", r.limit))
+	args := []string{
+		"-row=" + row.Name, "-data=" + data, "-python=" + r.builder.Python, "-bodies=" + r.bodies,
+		fmt.Sprint("-body-bytes=", r.bodyBytes), fmt.Sprint("-nodes=", r.nodes),
+		fmt.Sprint("-scale=", r.scale), fmt.Sprint("-limit=", r.limit),
+	}
+	if r.machine != nil {
+		args = append(args, "-flush-count="+r.machine.FlushCount)
+	}
+	err := r.decodeOutput(ctx, &measured, r.programs[s], args...)
 	return measured, err
 }
 
 // decodeOutput runs a trial program, and decodes its JSON.
-func decodeOutput(ctx context.Context, into any, program string, args ...string) error {
+func (r *runner) decodeOutput(ctx context.Context, into any, program string, args ...string) error {
 	c := exec.CommandContext(ctx, program, args...)
-	var stderr bytes.Buffer
-	c.Env, c.Stderr = rig.BrokerEnvironment(os.Environ()), &stderr
+	var stdout, stderr bytes.Buffer
+	c.Env, c.Stdout, c.Stderr = rig.BrokerEnvironment(os.Environ()), &stdout, &stderr
 	rig.EndWithParent(c)
-	output, err := c.Output()
-	if err != nil {
+	start := (*exec.Cmd).Start
+	if r.machine != nil {
+		start = r.machine.Start
+	}
+	if err := start(c); err != nil {
+		return err
+	}
+	if err := c.Wait(); err != nil {
 		return fmt.Errorf("%w: %s", err, bytes.TrimSpace(stderr.Bytes()))
 	}
-	return json.Unmarshal(output, into)
+	return json.Unmarshal(stdout.Bytes(), into)
 }

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/leasemq/leasemq/internal/bench/slow"
 )
 
 // side is one of the versions that alternate.
@@ -31,13 +33,24 @@ type row struct {
 
 // result is what a trial prints. Its times are 0 if the trial has failed.
 type result struct {
-	Took, CPU time.Duration
-	IsCut     bool // the time limit ended the measurement
-	jobs      int
+	Took, CPU          time.Duration
+	IsCut              bool // the time limit ended the measurement
+	Flushes, WireBytes int64
+	DiskBytes          int64   // what one node stores at the end
+	Busy               float64 // the share of the time for which the handlers have slept
+	jobs               int
 }
 
 func (r result) rate() number  { return r.toNumber(float64(r.jobs)/r.Took.Seconds(), below) }
 func (r result) cpuUs() number { return r.toNumber(r.CPU.Seconds()*1e6/float64(r.jobs), above) }
+
+func (r result) diskBytes() number   { return r.toNumber(float64(r.DiskBytes)/float64(r.jobs), unknown) }
+func (r result) wireBytes() number   { return r.toNumber(float64(r.WireBytes)/float64(r.jobs), above) }
+func (r result) busyPercent() number { return r.toNumber(100*r.Busy, exact) }
+
+func (r result) flushesPerThousand() number {
+	return r.toNumber(1000*float64(r.Flushes)/float64(r.jobs), above)
+}
 
 func (r result) toNumber(value float64, ifCut bound) number {
 	switch {
@@ -55,7 +68,8 @@ type bound int
 const (
 	below bound = 1 << iota
 	above
-	unknown = below | above
+	unknown       = below | above
+	exact   bound = 0
 )
 
 type number struct {
@@ -86,13 +100,38 @@ func median(numbers []number) number {
 	return numbers[(len(numbers)-1)/2]
 }
 
-// formatMedians returns the cells for the rate and the CPU time.
-func formatMedians(results []result) string {
-	var rates, times []number
-	for _, r := range results {
-		rates, times = append(rates, r.rate()), append(times, r.cpuUs())
+// column is a metric of one version.
+type column struct {
+	title string
+	of    func(result) number
+}
+
+// columnsFor returns the metrics that the run has measured.
+func columnsFor(rows []*row, s slow.Setting) []column {
+	columns := []column{{"per second", result.rate}, {"CPU, µs", result.cpuUs}, {"disk, B", result.diskBytes}}
+	if s.NeedsMachine() {
+		columns = append(columns, column{"wire, B", result.wireBytes})
 	}
-	return fmt.Sprint(median(rates), " | ", median(times))
+	if s.FlushDelay > 0 {
+		columns = append(columns, column{"flushes per 1,000", result.flushesPerThousand})
+	}
+	hasSlept := func(r result) bool { return r.Busy > 0 }
+	if slices.ContainsFunc(rows, func(r *row) bool { return slices.ContainsFunc(r.results[candidate], hasSlept) }) {
+		columns = append(columns, column{"busy, %", result.busyPercent})
+	}
+	return columns
+}
+
+// formatMedians returns a cell for each column.
+func formatMedians(results []result, columns []column) (cells []string) {
+	for _, c := range columns {
+		var numbers []number
+		for _, r := range results {
+			numbers = append(numbers, c.of(r))
+		}
+		cells = append(cells, median(numbers).String())
+	}
+	return cells
 }
 
 // formatRatios returns the cell that compares two series round by round.
@@ -104,26 +143,38 @@ func formatRatios(a, b []result) string {
 	return fmt.Sprint(median(rates), ", ", median(times))
 }
 
-func printTable(w io.Writer, rows []*row) {
+func printTable(w io.Writer, rows []*row, s slow.Setting) {
 	hasPrevious, hasControl := len(rows[0].results[previous]) > 0, len(rows[0].results[control]) > 0
-	header := "| row | jobs | per second | CPU, µs | ÷ plain |"
+	columns, header := columnsFor(rows, s), []string{"row", "jobs"}
+	for _, c := range columns {
+		header = append(header, c.title)
+	}
+	header = append(header, "÷ plain")
 	if hasPrevious {
-		header += " previous, per second | previous CPU, µs | ÷ previous |"
+		for _, c := range columns {
+			header = append(header, "previous "+c.title)
+		}
+		header = append(header, "÷ previous")
 	}
 	if hasControl {
-		header += " ÷ control |"
+		header = append(header, "÷ control")
 	}
-	fmt.Fprintln(w, "CPU is the time of the broker and the gateway per job. Each ÷ has the ratio of the rates, and that of the CPU times.")
-	fmt.Fprintf(w, "\n%s\n%s|\n", header, strings.Repeat("|---", strings.Count(header, "|")-1))
+	fmt.Fprintln(w, "The servers' CPU time, and the bytes on one node's disk and on the wire, are per job.")
+	fmt.Fprintln(w, "Each ÷ has the ratio of the rates, and that of the CPU times.")
+	fmt.Fprintf(w, "\n| %s |\n%s|\n", strings.Join(header, " | "), strings.Repeat("|---", len(header)))
 	for _, r := range rows {
-		own, plain := r.results[candidate], rows[slices.IndexFunc(rows, func(p *row) bool { return p.Name == r.Plain })]
-		fmt.Fprintf(w, "| %s | %d | %s | %s |", r.Name, r.Jobs, formatMedians(own), formatRatios(own, plain.results[candidate]))
+		own, toPlain := r.results[candidate], ""
+		if i := slices.IndexFunc(rows, func(p *row) bool { return p.Name == r.Plain }); i >= 0 {
+			toPlain = formatRatios(own, rows[i].results[candidate])
+		}
+		cells := slices.Concat([]string{r.Name, fmt.Sprint(r.Jobs)}, formatMedians(own, columns), []string{toPlain})
 		if hasPrevious {
-			fmt.Fprintf(w, " %s | %s |", formatMedians(r.results[previous]), formatRatios(own, r.results[previous]))
+			cells = append(cells, formatMedians(r.results[previous], columns)...)
+			cells = append(cells, formatRatios(own, r.results[previous]))
 		}
 		if hasControl {
-			fmt.Fprintf(w, " %s |", formatRatios(own, r.results[control]))
+			cells = append(cells, formatRatios(own, r.results[control]))
 		}
-		fmt.Fprintln(w)
+		fmt.Fprintf(w, "| %s |\n", strings.Join(cells, " | "))
 	}
 }

@@ -29,8 +29,8 @@ type gateway struct {
 
 // startGateway starts a gateway, whose CPU time then counts as the broker's.
 func (t *trial) startGateway() gateway {
-	addr := get(freeAddr())
-	server := t.command(besideSelf("leasemq-gateway"), "--listen", addr, "--addr", t.broker.Addr)
+	addr := freeAddr()
+	server := t.command(besideSelf("leasemq-gateway"), "--listen", addr, "--addr", t.addr)
 	start(server)
 	t.gatewayPID = server.Process.Pid
 	await(func() bool {

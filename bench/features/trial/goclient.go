@@ -14,7 +14,10 @@ import (
 	"github.com/leasemq/leasemq/client/task"
 )
 
-const defaultHandlers = 8
+const (
+	defaultHandlers = 8
+	jobTime         = 10 * time.Millisecond // of the handlers that sleep
+)
 
 var errFirstAttempt = errors.New("the first attempt fails")
 
@@ -24,9 +27,11 @@ func (t *trial) handle(ctx context.Context, d *client.Delivery) (err error) {
 	job := numberOf(body)
 	switch t.action {
 	case sleep:
-		// Most jobs are quick and a few are slow: the times are exponential, with a mean of 10 ms.
+		// Most jobs are quick and a few are slow: the times are exponential.
 		share := 1 - randomFor(job, time.Second).Seconds()
-		time.Sleep(time.Duration(-math.Log(share) * float64(10*time.Millisecond)))
+		t.sleep(time.Duration(-math.Log(share) * float64(jobTime)))
+	case sleepEvenly:
+		t.sleep(jobTime)
 	case setResult:
 		must(d.SetResult(body))
 	case emit:
@@ -43,6 +48,15 @@ func (t *trial) handle(ctx context.Context, d *client.Delivery) (err error) {
 	t.record(job)
 	return err
 }
+
+// sleep imitates a job's work, and counts the time that it has really taken.
+func (t *trial) sleep(d time.Duration) {
+	began := time.Now()
+	time.Sleep(d)
+	t.busyNs.Add(int64(time.Since(began)))
+}
+
+func (t *trial) numHandlers() int { return cmp.Or(t.handlers, defaultHandlers) }
 
 type taskArgs struct {
 	Body string `json:"body"`
@@ -74,7 +88,7 @@ func (t *trial) startWorkers() {
 	}
 	for _, name := range t.topics {
 		go func() {
-			must(t.client.Work(ctx, group, name, handler, client.Handlers(cmp.Or(t.handlers, defaultHandlers))))
+			must(t.client.Work(ctx, group, name, handler, client.Handlers(t.numHandlers())))
 		}()
 	}
 }

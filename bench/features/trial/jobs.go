@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/bench/events"
 )
 
 const (
@@ -37,14 +38,26 @@ func (t *trial) setUp() {
 		must(t.client.CreateTopicWith(ctx, t.topics[i], t.topic))
 		get(t.client.Subscribe(ctx, group, t.topics[i], client.SubscribeOptions{}))
 	})
-	noise := make([]byte, cmp.Or(t.bodyBytes, 200))
-	rand.NewChaCha8([32]byte{}).Read(noise)
-	t.padding = base64.StdEncoding.EncodeToString(noise)[:len(noise)-numberBytes]
+	t.newBody = bodyMaker(t.meanBodyBytes())
 	t.ids = make([]client.MessageID, t.numJobs)
 }
 
+func (t *trial) meanBodyBytes() int { return cmp.Or(t.bodyBytes, *bodyBytes) }
+
+// bodyMaker returns a function that copies a prepared body, so that making bodies adds little to a measurement.
+func bodyMaker(size int) func(job int) []byte {
+	if *bodies == "json" {
+		pool := events.Pool(size)
+		return func(job int) []byte { return events.Renumber(pool[job%len(pool)], job) }
+	}
+	noise := make([]byte, size)
+	rand.NewChaCha8([32]byte{}).Read(noise)
+	padding := base64.StdEncoding.EncodeToString(noise)[:size-events.NumberDigits]
+	return func(job int) []byte { return fmt.Appendf(nil, "%0*d%s", events.NumberDigits, job, padding) }
+}
+
 func (t *trial) newMessage(job int) *client.Message {
-	m := &client.Message{Topic: t.topics[job%len(t.topics)], Tag: tag, Body: fmt.Appendf(nil, "%0*d%s", numberBytes, job, t.padding)}
+	m := &client.Message{Topic: t.topics[job%len(t.topics)], Tag: tag, Body: t.newBody(job)}
 	if t.numKeys > 0 {
 		m.OrderKey = "key-" + strconv.Itoa(job%t.numKeys)
 	}
@@ -61,7 +74,7 @@ func (t *trial) fill() {
 		for job < t.numJobs {
 			first := job
 			var batch []*client.Message
-			for ; job < t.numJobs && len(batch)*len(t.padding) < fillBytes; job += step {
+			for ; job < t.numJobs && len(batch)*t.meanBodyBytes() < fillBytes; job += step {
 				batch = append(batch, t.newMessage(job))
 			}
 			for i, sent := range get(t.producer.SendBatch(ctx, batch[0].Topic, batch)) {

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"strconv"
 	"sync/atomic"
+
+	"github.com/leasemq/leasemq/internal/bench/events"
 )
 
 // ledger checks that each job is done once. Jobs are numbered from 0.
@@ -26,10 +28,12 @@ func newLedger(numJobs int, f feature) *ledger {
 	return l
 }
 
-// numberBytes is the length of the job's number, with which each body begins.
-const numberBytes = 8
+// headBytes is the length of the start of a body, which includes the job's number.
+const headBytes = len(events.Prefix) + events.NumberDigits
 
-func numberOf(body []byte) int { return get(strconv.Atoi(string(body[:numberBytes]))) }
+func numberOf(body []byte) int {
+	return get(strconv.Atoi(string(bytes.TrimPrefix(body, []byte(events.Prefix))[:events.NumberDigits])))
+}
 
 func (l *ledger) record(job int) {
 	if before := job - l.keyStride; l.keyStride > 0 && before >= 0 && l.timesDone[before].Load() == 0 {
@@ -41,7 +45,7 @@ func (l *ledger) record(job int) {
 	}
 }
 
-// recordLines records the jobs whose bodies or numbers a program has printed.
+// recordLines records the jobs whose bodies a program has printed, whole or in part.
 func (l *ledger) recordLines(output []byte) {
 	for line := range bytes.Lines(output) {
 		l.record(numberOf(line))

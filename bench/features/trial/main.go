@@ -1,26 +1,28 @@
 //go:build linux
 
 // Command trial runs one row of bench/features against a new broker, and prints the result as JSON. Without -row, it
-// lists the rows. It is compiled with each version, so it can use only what the previous release has.
+// lists the rows. It is compiled with each version, so it can use only what the previous release has, and the
+// packages events and meter.
 package main
 
 import (
 	"context"
+	"encoding/binary"
 	"encoding/json"
 	"flag"
 	"fmt"
 	"log"
 	"log/slog"
-	"net"
 	"os"
 	"path/filepath"
 	"runtime"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
 
-	"github.com/leasemq/leasemq/bench"
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/bench/meter"
 )
 
 var (
@@ -29,6 +31,10 @@ var (
 	python     = flag.String("python", "python3", "the Python interpreter")
 	scale      = flag.Float64("scale", 1, "factor for the number of jobs")
 	limit      = flag.Duration("limit", time.Minute, "time limit of the measurement")
+	numNodes   = flag.Int("nodes", 1, "number of nodes")
+	bodies     = flag.String("bodies", "random", "random or json")
+	bodyBytes  = flag.Int("body-bytes", 200, "the usual size of a body")
+	flushCount = flag.String("flush-count", "", "the file of slow.Machine.FlushCount")
 	persistent = flag.Bool("persistent", false, "be a persistent process of leasemq work")
 
 	// ctx never ends, because the end of the process ends a trial and its children.
@@ -88,42 +94,33 @@ func printJSON(value any) {
 type trial struct {
 	feature
 	*ledger
-	broker     *bench.Child
+	servers
 	client     *client.Client
 	producer   *client.Producer
-	apiAddr    string // for the rows of the HTTP API
-	gatewayPID int    // 0 without a gateway
+	gatewayPID int // 0 without a gateway
 
 	topics  []string
-	padding string             // follows the job's number in each body
+	newBody func(job int) []byte
 	ids     []client.MessageID // of the jobs that fill has sent
+	busyNs  atomic.Int64       // the time that the handlers have slept
 	result  result
 }
 
 type result struct {
-	Took, CPU time.Duration
-	IsCut     bool
+	Took, CPU          time.Duration
+	IsCut              bool
+	Flushes, WireBytes int64
+	DiskBytes          int64   // what one node stores at the end
+	Busy               float64 // the share of the time for which the handlers have slept
 }
 
 // runTrial returns a result or an error.
 func runTrial(p path, f feature, numJobs int) any {
 	t := &trial{feature: f, ledger: newLedger(numJobs, f)}
-	options := bench.ChildOptions{Program: besideSelf("leasemq"), Dir: *dataDir}
-	if p.via == "http" {
-		var err error
-		if t.apiAddr, err = freeAddr(); err != nil {
-			return err
-		}
-		options.Args = []string{"--api", t.apiAddr}
-	}
-	broker, err := bench.StartChild(ctx, options)
-	if err != nil {
-		return err
-	}
-	defer broker.Kill()
+	defer t.servers.kill()
 	go func() {
-		t.broker = broker
-		t.client = get(client.Dial(ctx, broker.Addr, client.Options{Logger: slog.New(slog.DiscardHandler)}))
+		t.startServers(p.via == "http")
+		t.client = get(client.Dial(ctx, t.addr, client.Options{Logger: slog.New(slog.DiscardHandler)}))
 		t.producer = t.client.Producer(client.ProducerOptions{})
 		t.setUp()
 		p.run(t)
@@ -133,8 +130,6 @@ func runTrial(p path, f feature, numJobs int) any {
 	select {
 	case outcome := <-outcomes:
 		return outcome
-	case <-broker.Done():
-		return fmt.Errorf("the broker has ended: %s", broker.LastLines())
 	case <-time.After(*limit + maxSetUp):
 		return fmt.Errorf("the trial has not ended after %v", *limit+maxSetUp)
 	}
@@ -143,18 +138,37 @@ func runTrial(p path, f feature, numJobs int) any {
 // measure times work. If that exceeds the limit, the trial ends with the result so far.
 func (t *trial) measure(work func()) {
 	runtime.GC()
+	flushesBefore, wireBefore := countFlushes(), get(meter.WireBytes())
 	began, cpuBefore := time.Now(), t.serverCPU()
-	soFar := func(isCut bool) result { return result{time.Since(began), t.serverCPU() - cpuBefore, isCut} }
-	defer time.AfterFunc(*limit, func() { outcomes <- soFar(true) }).Stop()
+	soFar := func(isCut bool) result {
+		r := result{Took: time.Since(began), CPU: t.serverCPU() - cpuBefore, IsCut: isCut}
+		r.Flushes, r.WireBytes = countFlushes()-flushesBefore, get(meter.WireBytes())-wireBefore
+		r.Busy = float64(t.busyNs.Load()) / float64(t.numHandlers()) / float64(r.Took)
+		return r
+	}
+	cut := time.AfterFunc(*limit, func() { outcomes <- soFar(true) })
 	work()
+	cut.Stop()
 	t.result = soFar(false)
+	t.result.DiskBytes = get(meter.StoredBytes(*dataDir)) / int64(*numNodes)
 }
 
-func (t *trial) serverCPU() time.Duration {
-	if t.gatewayPID != 0 {
-		return cpuTime(t.broker.PID()) + cpuTime(t.gatewayPID)
+// countFlushes returns 0 if flushes are not delayed, and so not counted.
+func countFlushes() int64 {
+	if *flushCount == "" {
+		return 0
 	}
-	return cpuTime(t.broker.PID())
+	return int64(binary.LittleEndian.Uint64(get(os.ReadFile(*flushCount))))
+}
+
+func (t *trial) serverCPU() (sum time.Duration) {
+	for _, node := range t.nodes {
+		sum += cpuTime(node.PID())
+	}
+	if t.gatewayPID != 0 {
+		sum += cpuTime(t.gatewayPID)
+	}
+	return sum
 }
 
 // cpuTime reads the CPU clock of a process, as clock_getcpuclockid(3) names it. The ticks of /proc are too coarse.
@@ -167,14 +181,6 @@ func cpuTime(pid int) time.Duration {
 
 // besideSelf returns the path of a file that belongs to this program's version.
 func besideSelf(name string) string { return filepath.Join(filepath.Dir(os.Args[0]), name) }
-
-func freeAddr() (string, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return "", err
-	}
-	return l.Addr().String(), l.Close()
-}
 
 // must ends the trial if there is an error. Any goroutine can call it.
 func must(err error) {

@@ -11,6 +11,7 @@ import (
 	"log"
 	"os"
 	"os/exec"
+	"strconv"
 	"syscall"
 
 	"github.com/leasemq/leasemq/internal/system/plumbing"
@@ -20,7 +21,7 @@ import (
 // command prepares a program that uses the trial's broker and version.
 func (t *trial) command(program string, args ...string) *exec.Cmd {
 	c := exec.Command(program, args...)
-	c.Env = append(os.Environ(), "LEASEMQ_ADDR="+t.broker.Addr, "LEASEMQ_BINARY="+besideSelf("leasemq"),
+	c.Env = append(os.Environ(), "LEASEMQ_ADDR="+t.addr, "LEASEMQ_BINARY="+besideSelf("leasemq"),
 		"PYTHONPATH="+besideSelf("python"), "ACTION="+string(t.action))
 	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	return c
@@ -45,7 +46,7 @@ func start(c *exec.Cmd) <-chan []byte {
 }
 
 // workInProcess measures how fast a worker drains a backlog, without the time of its start. The worker prints the
-// number of each job that it has done.
+// start of the body of each job that it has done.
 func (t *trial) workInProcess(worker *exec.Cmd) {
 	t.setPause(protocol.PauseForever)
 	output := start(worker)
@@ -106,16 +107,16 @@ func servePersistently(a action) {
 			reply("fail", `,"error":"the first attempt fails"`)
 			continue
 		case a == checkpoint:
-			reply("checkpoint", `,"data":"`+line.Body+`"`)
+			reply("checkpoint", `,"data":`+strconv.Quote(line.Body))
 		case a == setResult:
-			reply("done", `,"result":"`+line.Body+`"`)
+			reply("done", `,"result":`+strconv.Quote(line.Body))
 		case a == emit:
-			reply("output", `,"data":"`+line.Body+`"`)
+			reply("output", `,"data":`+strconv.Quote(line.Body))
 			reply("done", "")
 		default:
 			reply("done", "")
 		}
-		fmt.Fprintln(done, line.Body[:numberBytes])
+		fmt.Fprintln(done, line.Body[:headBytes])
 	}
 }
 

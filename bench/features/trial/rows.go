@@ -4,6 +4,7 @@ package main
 
 import (
 	"cmp"
+	"fmt"
 	"math/rand/v2"
 	"strconv"
 	"strings"
@@ -18,7 +19,7 @@ type feature struct {
 	group     client.GroupOptions
 	numTopics int // 0 means 1
 	numKeys   int // order keys, which the jobs take in turn
-	bodyBytes int // 0 means 200
+	bodyBytes int // 0 means -body-bytes
 	message   func(job int, m *client.Message)
 	handlers  int // 0 means 8
 	action    action
@@ -28,21 +29,29 @@ type feature struct {
 type action string
 
 const (
-	sleep      action = "sleep" // for 5 to 15 ms
-	setResult  action = "result"
-	emit       action = "output"
-	checkpoint action = "checkpoint"
-	failOnce   action = "retry"
-	reject     action = "reject"
-	runTask    action = "task"
-	runSteps   action = "steps" // a task with three steps
+	sleep       action = "sleep"        // for 10 ms on average
+	sleepEvenly action = "sleep-evenly" // for 10 ms
+	setResult   action = "result"
+	emit        action = "output"
+	checkpoint  action = "checkpoint"
+	failOnce    action = "retry"
+	reject      action = "reject"
+	runTask     action = "task"
+	runSteps    action = "steps" // a task with three steps
 )
+
+// unreachedRate is a rate per second that no worker comes near.
+const unreachedRate = 10_000_000
 
 var features = map[string]feature{
 	"plain":            {},
 	"ordered":          {group: client.GroupOptions{Ordered: true}, numKeys: 10_000},
 	"ordered-one-key":  {group: client.GroupOptions{Ordered: true}, numKeys: 1},
 	"fair":             {group: client.GroupOptions{Fair: true}, numKeys: 100},
+	"rated":            {group: client.GroupOptions{MaxRate: unreachedRate}},
+	"plain-10ms":       {action: sleepEvenly},
+	"fair-10ms":        {group: client.GroupOptions{Fair: true}, numKeys: 100, action: sleepEvenly},
+	"rated-10ms":       {group: client.GroupOptions{MaxRate: unreachedRate}, action: sleepEvenly},
 	"three-per-key":    {group: client.GroupOptions{MaxPerKey: 3}, numKeys: 100},
 	"order-keys":       {numKeys: 10_000},
 	"varying-handlers": {handlers: 64, action: sleep},
@@ -81,6 +90,7 @@ type sized struct {
 var paths = []path{
 	{"", "go", workInGo, "", []sized{
 		{"plain", 100_000}, {"ordered", 20_000}, {"ordered-one-key", 500}, {"fair", 10_000}, {"three-per-key", 10_000},
+		{"rated", 10_000}, {"plain-10ms", 800}, {"fair-10ms", 800}, {"rated-10ms", 800},
 		{"varying-handlers", 1000}, {"priorities", 30_000}, {"unique-keys", 30_000}, {"large", 200}, {"many-topics", 20_000},
 		{"results", 20_000}, {"output", 10_000}, {"checkpoints", 1000}, {"retries", 10_000}, {"dead", 10_000},
 		{"tasks", 20_000}, {"steps", 500},
@@ -139,7 +149,7 @@ func withUniqueKey(job int, m *client.Message) { m.UniqueKey = "order-" + strcon
 
 func dueAtRandom(job int, m *client.Message) { m.Delay = time.Hour + randomFor(job, 24*time.Hour) }
 
-func asTask(_ int, m *client.Message) { m.Body = []byte(`{"body":"` + string(m.Body) + `"}`) }
+func asTask(_ int, m *client.Message) { m.Body = fmt.Appendf(nil, `{"body":%q}`, m.Body) }
 
 // randomFor returns a time below limit, which is the same for a job in every trial.
 func randomFor(job int, limit time.Duration) time.Duration {

@@ -1,4 +1,4 @@
-"""The Python worker of bench/features. rows.go lists the actions. It prints the numbers of its jobs at its shutdown."""
+"""The Python worker of bench/features. rows.go lists the actions. At its shutdown, it prints how each body begins."""
 
 import os
 
@@ -6,7 +6,7 @@ import leasemq
 from leasemq import step
 
 ACTION = os.environ["ACTION"]
-NUMBER_BYTES = 8
+HEAD_BYTES = 16  # as in ledger.go
 
 app = leasemq.App()
 done: list[str] = []
@@ -19,7 +19,7 @@ def handle(job: leasemq.Job) -> bytes:
         job.checkpoint(job.body)
     elif ACTION == "retry" and job.attempt == 1:
         raise leasemq.Retry(after="1ms")
-    done.append(job.body[:NUMBER_BYTES].decode())
+    done.append(job.body[:HEAD_BYTES].decode())
     return job.body
 
 
@@ -27,7 +27,7 @@ def run_task(body: str) -> None:
     if ACTION == "steps":
         for name in ("reserve", "charge", "ship"):
             step.run(name, str, name)
-    done.append(body[:NUMBER_BYTES])
+    done.append(body[:HEAD_BYTES])
 
 
 @app.on_shutdown

@@ -15,6 +15,9 @@ import (
 // PreviousRelease is the commit of the last release.
 const PreviousRelease = "dc2aa4ee"
 
+// fromCheckout lists the packages that a test program may import although the commit lacks them.
+var fromCheckout = []string{"internal/bench/events", "internal/bench/meter"}
+
 // Version is a build of leasemq.
 type Version struct {
 	Name string
@@ -44,9 +47,10 @@ func (b Builder) Build(ctx context.Context, commit, dir, testProgram string, fur
 	if commit != "" {
 		v.Name, source = commit, filepath.Join(dir, "source")
 		defer os.RemoveAll(source)
-		const script = `mkdir -p "$3" && git -C "$1" archive "$2" | tar -x -C "$3" &&
-			rm -rf "$3/$4" && mkdir -p "$3/$4" && cp "$1/$4"/*.* "$3/$4"`
-		if _, err := Output(ctx, "sh", "-c", script, "sh", b.Root, commit, source, testProgram); err != nil {
+		const script = `root=$1 source=$3; mkdir -p "$source"; git -C "$root" archive "$2" | tar -x -C "$source"; shift 3
+			for p; do rm -rf "$source/$p"; mkdir -p "$source/$p"; cp "$root/$p"/*.* "$source/$p"; done`
+		unpack := []string{"sh", "-ec", script, "sh", b.Root, commit, source, testProgram}
+		if _, err := Output(ctx, append(unpack, fromCheckout...)...); err != nil {
 			return v, err
 		}
 	}

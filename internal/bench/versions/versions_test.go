@@ -3,6 +3,7 @@ package versions
 import (
 	"go/build"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -19,13 +20,14 @@ func TestTheTestProgramsImportOnlyPackagesOfThePreviousRelease(t *testing.T) {
 	}
 	linux := build.Default
 	linux.GOOS = "linux"
-	for _, program := range []string{"bench/features/trial", "bench/handovers/worker"} {
+	for _, program := range append([]string{"bench/features/trial", "bench/handovers/worker"}, fromCheckout...) {
 		source, err := linux.ImportDir(filepath.Join(root, program), 0)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, imported := range source.Imports {
-			if path, isOwn := strings.CutPrefix(imported, "github.com/leasemq/leasemq/"); isOwn && !inRelease(path) {
+			path, isOwn := strings.CutPrefix(imported, "github.com/leasemq/leasemq/")
+			if isOwn && !slices.Contains(fromCheckout, path) && !inRelease(path) {
 				t.Errorf("%s imports %s, which the previous release lacks", program, path)
 			}
 		}
