@@ -30,6 +30,9 @@ var platformTags = map[string][]string{
 	"darwin/arm64": {"macosx_12_0_arm64"},
 }
 
+// licenses are the SPDX identifiers of the licenses of leasemq and of the modules in its binary.
+var licenses = []string{"Apache-2.0", "BSD-2-Clause", "BSD-3-Clause", "CC0-1.0", "MIT", "MPL-2.0"}
+
 func main() {
 	log.SetFlags(0)
 	if len(os.Args) != 4 {
@@ -83,6 +86,7 @@ func build(source fs.FS, version string, tags []string, program []byte) (string,
 	w.add(stem+".dist-info/licenses/LICENSE", 0o644, license)
 	if others, err := fs.ReadFile(source, "LICENSES"); err == nil { // deploy/build adds those of the binary's modules
 		w.add(stem+".dist-info/licenses/LICENSES", 0o644, others)
+		metadata = append(metadata, "License-File: LICENSES\n"...)
 	}
 	w.add(stem+".dist-info/METADATA", 0o644, metadata)
 	description := "Wheel-Version: 1.0\nGenerator: leasemq\nRoot-Is-Purelib: false\n"
@@ -125,9 +129,8 @@ func metadataOf(source fs.FS, version string) ([]byte, error) {
 		return nil, err
 	}
 	metadata := fmt.Appendf(nil, "Metadata-Version: 2.4\nName: leasemq\nVersion: %s\nLicense-File: LICENSE\n", version)
-	for _, field := range [][2]string{
-		{"description", "Summary"}, {"license", "License-Expression"}, {"requires-python", "Requires-Python"},
-	} {
+	metadata = fmt.Appendf(metadata, "License-Expression: %s\n", strings.Join(licenses, " AND "))
+	for _, field := range [][2]string{{"description", "Summary"}, {"requires-python", "Requires-Python"}} {
 		value := regexp.MustCompile(`(?m)^` + field[0] + ` = "(.*)"$`).FindSubmatch(project)
 		if value == nil {
 			return nil, fmt.Errorf("pyproject.toml has no line %s = \"...\"", field[0])
