@@ -4,7 +4,10 @@ go 1.27.0
 
 tool github.com/goreleaser/nfpm/v2/cmd/nfpm
 
-require golang.org/x/crypto/x509roots/fallback v0.0.0-20261222204925-9fdfd382df7f
+require (
+	github.com/google/go-containerregistry v0.22.1
+	golang.org/x/crypto/x509roots/fallback v0.0.0-20261222204925-9fdfd382df7f
+)
 
 require (
 	charm.land/lipgloss/v2 v2.0.4 // indirect
@@ -59,6 +62,8 @@ require (
 	github.com/muesli/mango-cobra v1.3.0 // indirect
 	github.com/muesli/mango-pflag v0.2.0 // indirect
 	github.com/muesli/roff v0.1.0 // indirect
+	github.com/opencontainers/go-digest v1.0.0 // indirect
+	github.com/opencontainers/image-spec v1.1.1 // indirect
 	github.com/pb33f/ordered-map/v2 v2.3.1 // indirect
 	github.com/pjbgf/sha1cd v0.6.0 // indirect
 	github.com/rivo/uniseg v0.4.7 // indirect
