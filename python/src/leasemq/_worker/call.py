@@ -31,6 +31,7 @@ from . import errorplace
 from .batchentries import ListOfResults, arrange, error_of_entry, unfinished
 from .channel import decode_job
 from .errorgroups import choose, first_unexpected, reason_of, unlink_from_group
+from .tracebacktext import is_logged_plainly
 
 _MAX_TEXT_CHARACTERS = 1024
 _MAX_RESULT_BYTES = 256 << 10
@@ -205,16 +206,19 @@ class Attempt(Link):
         if error is None or self.is_stopped_by(error := reason_of(error)):
             text = self.timeout_text if self.cause == "timeout" else f"the job was stopped: {self.cause}"
             return outcome | {"error": text} | self._timeout_place
-        _log_error(level, error, "%s failed%s", self._name(), ", and was its last" * self.job.is_last_attempt)
-        return outcome | self._describe(error)
+        trace, last = errorplace.traceback_of(error), ", and was its last" * self.job.is_last_attempt
+        described = self._describe(error, trace)
+        # Without a place, this package has raised the error, and the log shows the frames that the text omits.
+        _log_error(level, error, "%s failed%s", self._name(), last, trace=trace if "file" in described else "")
+        return outcome | described
 
-    def _describe(self, error: BaseException) -> dict[str, object]:
+    def _describe(self, error: BaseException, trace: str = "") -> dict[str, object]:
         shown = first_unexpected(error)
         name = (self.task and self.task.name_error(shown)) or (
             "" if isinstance(shown, Reject) else type(shown).__name__
         )
-        handler = self._user_function()
-        return {"error": ": ".join(filter(None, (name, _shorten(shown))))} | errorplace.describe(shown, error, handler)
+        place = errorplace.describe(shown, error, self._user_function(), trace)
+        return {"error": ": ".join(filter(None, (name, _shorten(shown))))} | place
 
     def is_stopped_by(self, error: BaseException) -> bool:
         """Reports whether the exception is the handler's reaction to being stopped."""
@@ -457,11 +461,24 @@ def _is_first_in_this_minute(name: str) -> bool:
 
 
 def _log_error(
-    level: int, error: BaseException | None, message: str, *arguments: object, log: logging.Logger = _log
+    level: int,
+    error: BaseException | None,
+    message: str,
+    *arguments: object,
+    log: logging.Logger = _log,
+    trace: str = "",
 ) -> None:
+    """Logs an error with its traceback. ``trace`` is the text of that, if the caller already has it."""
     log.disabled = False  # dictConfig and fileConfig disable every logger that they do not name
     try:
-        log.log(level, message, *arguments, exc_info=error)
+        if not log.isEnabledFor(level):
+            return
+        info = None if error is None else (type(error), error, error.__traceback__)
+        path, line, function, _ = log.findCaller()
+        record = log.makeRecord(log.name, level, path, line, message, arguments, info, function)
+        if trace and record.exc_info is info and is_logged_plainly(log):
+            record.exc_text = trace
+        log.handle(record)
     except Exception:  # a broken filter or handler must not leave the job without an outcome
         if error is not None:
             traceback.print_exception(error)

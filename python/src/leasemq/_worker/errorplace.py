@@ -10,13 +10,24 @@ import traceback
 from functools import cache
 from types import FrameType, TracebackType
 
+from .tracebacktext import format_from
+
 _MAX_TRACEBACK_CHARACTERS = 8 << 10  # the broker keeps as many bytes
 _MAX_LINE_CHARACTERS = 1024
 _OWN_DIRECTORY = os.path.dirname(os.path.dirname(__file__)) + os.sep  # of the whole package
 
 
-def describe(error: BaseException, whole: BaseException, handler: object) -> dict[str, object]:
+def traceback_of(whole: BaseException) -> str:
+    """Returns the traceback from the first frame outside this package on, or "" if it cannot be formatted."""
+    try:
+        return format_from(whole, _skip_own_frames(whole))
+    except Exception:  # a broken exception must not leave the job without an outcome
+        return ""
+
+
+def describe(error: BaseException, whole: BaseException, handler: object, text: str = "") -> dict[str, object]:
     """Returns the fields file, line and traceback of an outcome. ``whole`` is the error, or its exception group.
+    ``text`` is ``traceback_of(whole)``, if the caller already has it.
 
     The place is the innermost frame of the application. That of a library would be the same for many unrelated errors.
     """
@@ -27,9 +38,7 @@ def describe(error: BaseException, whole: BaseException, handler: object) -> dic
     package = str(getattr(handler, "__module__", "")).partition(".")[0]
     frame, line = next((entry for entry in reversed(frames) if _is_application(entry[0], package)), frames[-1])
     fields: dict[str, object] = {"file": _short_path(frame), "line": line}
-    try:
-        lines = "".join(traceback.format_exception(type(whole), whole, _skip_own_frames(whole))).splitlines()
-    except Exception:  # a broken exception must not leave the job without an outcome
+    if not (lines := (text or traceback_of(whole)).splitlines()):
         return fields
     # A long message would otherwise push the frames out of the end that the broker keeps.
     text = "\n".join(line[:_MAX_LINE_CHARACTERS] for line in lines)
@@ -40,7 +49,7 @@ def prepare() -> None:
     """Loads what the first traceback needs. A job that reaches its time limit has only milliseconds to report it."""
     _library_directories()
     frame = sys._getframe()
-    traceback.format_exception(TimeoutError, TimeoutError(), as_traceback([frame]))
+    format_from(TimeoutError(), as_traceback([frame]))
 
 
 def as_traceback(frames: list[FrameType]) -> TracebackType | None:
