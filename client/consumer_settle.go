@@ -121,7 +121,7 @@ func (q *settler) flushOutputs(ctx context.Context, c *settlement) {
 }
 
 // A request costs a flush and as much CPU time as several quick jobs. While at least fullRequest prefetched jobs are about
-// to run, a smaller request of acks therefore waits gatherOutcomesFor for their outcomes. A consumer that works
+// to run, a smaller request of acks or failures waits gatherOutcomesFor for their outcomes. A consumer that works
 // off a backlog with whole pops in advance waits until it has backlogRequest acks, even if its buffer is empty for the moment.
 // Acks also wait while so many handlers are running that another should return in that time, provided that the wait is
 // short beside a job: at most 1/slowJobWaits of it.
@@ -138,8 +138,10 @@ func (q *settler) expectsMore() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch n, perJob := len(q.queue), r.pace.perMessage; {
-	case q != &r.acks, n == 0, n >= backlogRequest:
+	case n == 0, n >= backlogRequest:
 		return false
+	case q != &r.acks: // in an outage, failures come as fast as acks otherwise do
+		return q.queue[0].outcome.kind == OutcomeFailed && n < fullRequest && len(r.buffer) >= fullRequest && !r.byKey()
 	case r.byKey() && !r.pace.full: // the next jobs of their keys may be waiting for these acks
 		return false
 	case n < fullRequest && len(r.buffer) >= fullRequest:

@@ -412,6 +412,29 @@ func TestAckWaitsForOtherOutcomesOnlyWhileManyJobsArePrefetched(t *testing.T) {
 	}
 }
 
+func TestFailureWaitsForOtherOutcomesOnlyWhileManyJobsArePrefetched(t *testing.T) {
+	for jobs, wantFailures := range map[int]int{fullRequest: 1, fullRequest + 2: 4} {
+		bubble(t, func(t *testing.T, b *fakeBroker) {
+			s := stageFor(t, b, ConsumerOptions{Prefetch: 2 * fullRequest})
+			s.inFlight = 10_000
+			s.run(func(context.Context, *Delivery) error {
+				time.Sleep(300 * time.Microsecond)
+				return &TracedError{Err: errors.New("the database is down"), Traceback: "traceback"}
+			})
+			s.give(slices.Repeat([]string{"m"}, jobs)...)
+			for failures := 0; failures < jobs; {
+				var m protocol.FailRequest
+				request := s.expect(protocol.OpFail, &m)
+				s.p.settled(request, make([]protocol.SettleResult, len(m.Entries))...)
+				if failures == 0 && len(m.Entries) != wantFailures {
+					t.Errorf("of %d jobs, the first request has %d failures, want %d", jobs, len(m.Entries), wantFailures)
+				}
+				failures += len(m.Entries)
+			}
+		})
+	}
+}
+
 // The buffer is empty while the handlers run, so only the full pop shows that more acks will follow.
 func TestAckWaitsDuringABacklogOnlyIfWholePopsArePrefetched(t *testing.T) {
 	const each = 300 * time.Microsecond
