@@ -393,7 +393,8 @@ func BenchmarkConsume(b *testing.B) {
 // BenchmarkEncode: 64 messages of 1 KiB into a frame.
 func BenchmarkEncode(b *testing.B) {
 	messages := benchMessages(64)
-	p := &Producer{link: new(link), compressAbove: defaultCompressAbove, compression: codec.Zstd}
+	p := &Producer{link: new(link)}
+	p.compressor.init(CompressZstd, 0)
 	p.link.limits.Store(&limits{frame: 8 << 20, body: 4 << 20, credit: 4 << 20})
 	b.ReportAllocs()
 	began := cpuTime()
@@ -402,7 +403,7 @@ func BenchmarkEncode(b *testing.B) {
 		f.b, _ = appendSendHead(f.b, "t", -1)
 		var x codec.Message
 		for _, m := range messages {
-			if err := p.stored(&x, m); err != nil {
+			if err := p.stored(&x, "t", m, nil); err != nil {
 				b.Fatal(err)
 			}
 			f.b, _ = appendSendEntry(f.b, &x)

@@ -80,9 +80,10 @@ func encodeOffline(m *Message) ([]byte, error) {
 	if _, err := m.queue(); err != nil {
 		return nil, err
 	}
-	p := &Producer{link: offlineLink(), compression: codec.Zstd, compressAbove: codec.MaxBody, encodesChildren: true}
+	p := &Producer{link: offlineLink(), encodesChildren: true}
+	p.compressor.init(CompressZstd, codec.MaxBody)
 	var x codec.Message
-	if err := p.stored(&x, m); err != nil {
+	if err := p.stored(&x, m.Topic, m, new(compressionBuffer)); err != nil {
 		return nil, err
 	}
 	x.Replace = false // as the broker stores it

@@ -246,7 +246,8 @@ func (c *Client) stepEntries(d *Delivery, changes []stepChange) ([]protocol.Step
 		}
 		if x.Child != nil {
 			if encoder == nil {
-				encoder = &Producer{link: c.link, compression: codec.Zstd, compressAbove: defaultCompressAbove, encodesChildren: true}
+				encoder = &Producer{link: c.link, encodesChildren: true}
+				encoder.compressor.init(CompressZstd, 0)
 			}
 			var err error
 			if e.Data, err = encoder.encodeChild(x.Child); err != nil {
@@ -270,7 +271,7 @@ func (p *Producer) encodeChild(m *Message) ([]byte, error) {
 			"its step already sends it only once, and the parent can sleep before that step")
 	}
 	var x codec.Message
-	if err := p.stored(&x, m); err != nil {
+	if err := p.stored(&x, m.Topic, m, new(compressionBuffer)); err != nil {
 		return nil, err
 	}
 	payload, err := x.Append(nil)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -92,6 +93,9 @@ func (c clientInternals) Recall(ctx context.Context, topic string, ids ...Delaye
 // SetID replaces the random id of an idempotent producer that has not sent anything. The id must not be 0. The broker
 // treats the n-th messages of all producers with one id as the same message, whatever their topics and bodies.
 func (p producerInternals) SetID(id uint64) { p.Owner.id = id }
+
+// CompressOnlySmallBodies leaves bodies above 4 KiB uncompressed. It must be called before the first send.
+func (p producerInternals) CompressOnlySmallBodies() { p.Owner.compressor.algorithm = codec.None }
 
 // SendInKeyOrder sends as many of the first messages as fit into one request, and returns their results. No message is
 // stored unless the earlier valid ones with its order key are. The messages must not select a queue.

@@ -210,7 +210,8 @@ func (c *Client) handleDead(ctx context.Context, op protocol.Opcode, group strin
 		if err := checkTopic(o.To); err != nil {
 			return r.result, err
 		}
-		r.op, r.producer = protocol.OpDropDead, c.Producer(ProducerOptions{})
+		// Small bodies stay uncompressed, because their sender may have chosen that for its consumers.
+		r.op, r.producer = protocol.OpDropDead, c.Producer(ProducerOptions{Compression: CompressZstd})
 	}
 	return r.do(ctx, *c.jobPages(protocol.OpListDead, group, q))
 }

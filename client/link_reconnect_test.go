@@ -317,7 +317,7 @@ func TestLowerLimitsAfterReconnect(t *testing.T) {
 		b.set(func() { b.refuse = errors.New("down") })
 		p.close()
 		send := going(func() error {
-			_, err := c.Producer(ProducerOptions{}).Send(t.Context(), &Message{Topic: "t", Body: body(3000)})
+			_, err := c.Producer(ProducerOptions{Compression: CompressNone}).Send(t.Context(), &Message{Topic: "t", Body: body(3000)})
 			return err
 		})
 		synctest.Wait()

@@ -296,7 +296,7 @@ func TestBrokerGoingDown(t *testing.T) {
 func TestRetriesArePending(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		c, p := b.client(Options{})
-		producer := c.Producer(ProducerOptions{MaxPending: 1000})
+		producer := c.Producer(ProducerOptions{MaxPending: 1000, Compression: CompressNone})
 		ok(t, producer.SendAsync(t.Context(), &Message{Topic: "t", Body: body(800)}, nil))
 		b.set(func() { b.refuse = errors.New("down") })
 		p.close()

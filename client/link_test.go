@@ -130,7 +130,7 @@ func TestFrameLongerThanTheCredit(t *testing.T) {
 		list := going(func() error { _, err := c.ListTopics(t.Context()); return err })
 		first := p.expect(protocol.OpListTopics, nil)
 		send := going(func() error {
-			_, err := c.Producer(ProducerOptions{}).Send(t.Context(), &Message{Topic: "t", Body: body(2000)})
+			_, err := c.Producer(ProducerOptions{Compression: CompressNone}).Send(t.Context(), &Message{Topic: "t", Body: body(2000)})
 			return err
 		})
 		p.quiet()
@@ -196,10 +196,10 @@ func TestFrameOverTheLimitIsRefusedHere(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		b.hello.MaxFrameBytes = 1000
 		c, p := b.client(Options{})
-		_, err := c.Producer(ProducerOptions{}).Send(t.Context(), &Message{Topic: "t", Body: body(1000)})
+		_, err := c.Producer(ProducerOptions{Compression: CompressNone}).Send(t.Context(), &Message{Topic: "t", Body: body(1000)})
 		wantErr(t, err, ErrTooLarge)
 		notErr(t, err, ErrOutcomeUnknown)
-		err = c.Producer(ProducerOptions{}).SendAsync(t.Context(), &Message{Topic: "t", Body: body(1000)}, nil)
+		err = c.Producer(ProducerOptions{Compression: CompressNone}).SendAsync(t.Context(), &Message{Topic: "t", Body: body(1000)}, nil)
 		wantErr(t, err, ErrTooLarge)
 		p.quiet()
 	})

@@ -3,7 +3,9 @@ package client
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -120,16 +122,34 @@ func (m *StoredMessage) Body() ([]byte, error) {
 		return m.payload[len(m.payload)-int(m.bodyBytes):], nil
 	}
 	if b := m.plain.Load(); b != nil {
-		return *b, nil
+		return slices.Clip(*b), nil
 	}
 	v := m.view()
 	packed := codec.Message{Compression: v.Compression, RawBytes: v.RawBytes, Body: v.Body}
-	b, err := packed.Decompress()
+	buffer, _ := plainBodies.Get().(*[]byte)
+	if buffer == nil {
+		buffer = new([]byte)
+	}
+	b, err := packed.DecompressInto(*buffer)
 	if err != nil {
 		return nil, fmt.Errorf("leasemq: message %s: %w", m.ID, err)
 	}
-	m.plain.Store(&b)
+	if len(b) > cap(*buffer) {
+		*buffer = b
+	}
+	*buffer = (*buffer)[:len(b)]
+	m.plain.Store(buffer)
 	return b, nil
+}
+
+// plainBodies holds the memory of small decompressed bodies, as *[]byte, from Batch.Release until Body needs it again.
+var plainBodies sync.Pool
+
+// releasePlainBody lets another message use the memory of the decompressed body.
+func (m *StoredMessage) releasePlainBody() {
+	if b := m.plain.Load(); b != nil && cap(*b) <= maxSmallBytes {
+		plainBodies.Put(b)
+	}
 }
 
 // Priority returns the priority that the sender set, or PriorityNormal.

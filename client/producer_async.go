@@ -118,7 +118,9 @@ func (p *Producer) sendAsync(ctx context.Context, m *Message, entry asyncEntry) 
 		return err
 	}
 	var x codec.Message
-	if err := p.stored(&x, m); err != nil {
+	var buffer compressionBuffer
+	defer buffer.release()
+	if err := p.stored(&x, m.Topic, m, &buffer); err != nil {
 		return err
 	}
 	size := entryBytes(m) - len(m.Body) + len(x.Body)

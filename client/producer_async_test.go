@@ -102,7 +102,7 @@ func TestAsyncIsClockedByAnswers(t *testing.T) {
 func TestAsyncFullBatchGoes(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		c, p := b.client(Options{})
-		producer := c.Producer(ProducerOptions{})
+		producer := c.Producer(ProducerOptions{Compression: CompressNone})
 		var o outcomes
 		async1(t, producer, "t", "a", 10, &o)
 		p.expect(protocol.OpSend, nil)
@@ -139,7 +139,7 @@ func TestAsyncKeepsTheFrameLimit(t *testing.T) {
 func TestAsyncBackPressure(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		c, p := b.client(Options{})
-		producer := c.Producer(ProducerOptions{MaxPending: 3000})
+		producer := c.Producer(ProducerOptions{MaxPending: 3000, Compression: CompressNone})
 		var o outcomes
 		async1(t, producer, "t", "long", 3500, &o) // one always has room
 		first, _ := keys(t, p)
@@ -181,7 +181,7 @@ func TestAsyncBackPressure(t *testing.T) {
 func TestAsyncBackPressureGivenUp(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		c, p := b.client(Options{})
-		producer := c.Producer(ProducerOptions{MaxPending: 3000})
+		producer := c.Producer(ProducerOptions{MaxPending: 3000, Compression: CompressNone})
 		ok(t, producer.SendAsync(t.Context(), &Message{Topic: "t", Body: body(2000)}, nil))
 		p.expect(protocol.OpSend, nil)
 		ctx, cancel := context.WithCancel(t.Context())

@@ -251,7 +251,13 @@ func TestCompressionRoundTrip(t *testing.T) {
 		want    codec.Compression
 	}{
 		{"default", ProducerOptions{}, body(5000), codec.Zstd},
-		{"at the threshold", ProducerOptions{}, body(4096), codec.None},
+		{"the largest small body", ProducerOptions{}, body(4096), codec.S2},
+		{"the smallest compressed body", ProducerOptions{}, body(513), codec.S2},
+		{"at the threshold", ProducerOptions{}, body(512), codec.None},
+		{"a higher threshold", ProducerOptions{CompressAbove: 2000}, body(2000), codec.None},
+		{"zstd at its threshold", ProducerOptions{Compression: CompressZstd}, body(4096), codec.None},
+		{"none, small", ProducerOptions{Compression: CompressNone}, body(1000), codec.None},
+		{"small and does not shrink", ProducerOptions{}, random[:4096], codec.None},
 		{"zstd", ProducerOptions{Compression: CompressZstd, CompressAbove: 100}, body(101), codec.Zstd},
 		{"s2", ProducerOptions{Compression: CompressS2}, body(5000), codec.S2},
 		{"none", ProducerOptions{Compression: CompressNone}, body(5000), codec.None},

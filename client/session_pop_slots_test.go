@@ -118,7 +118,7 @@ func TestLongSendBesideWaitingPops(t *testing.T) {
 		waits := popping(t, s, 2, time.Second)
 		waiting := p.arrived()
 		send := going(func() error {
-			_, err := c.Producer(ProducerOptions{}).Send(t.Context(), &Message{Topic: "t", Body: body(3900)})
+			_, err := c.Producer(ProducerOptions{Compression: CompressNone}).Send(t.Context(), &Message{Topic: "t", Body: body(3900)})
 			return err
 		})
 		long := p.expect(protocol.OpSend, nil)

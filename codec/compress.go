@@ -2,6 +2,7 @@ package codec
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/klauspost/compress/s2"
@@ -30,7 +31,10 @@ var zstdDecoder = sync.OnceValue(func() *zstd.Decoder {
 })
 
 // Compress replaces the body of m with its compressed form, if that is smaller.
-func (m *Message) Compress(c Compression) error {
+func (m *Message) Compress(c Compression) error { return m.CompressInto(c, nil) }
+
+// CompressInto is like Compress, but uses the capacity of buffer for the compressed body if that is enough.
+func (m *Message) CompressInto(c Compression, buffer []byte) error {
 	if m.Compression != None {
 		return fmt.Errorf("%w: the body is compressed already", ErrMessage)
 	}
@@ -42,10 +46,9 @@ func (m *Message) Compress(c Compression) error {
 	case None:
 		return nil
 	case Zstd:
-		out = zstdEncoder().EncodeAll(m.Body, make([]byte, 0, len(m.Body)/2+64))
+		out = zstdEncoder().EncodeAll(m.Body, slices.Grow(buffer[:0], len(m.Body)/2+64))
 	case S2:
-		//lint:ignore SA1019 S2 is part of the message format, and released consumers cannot read its successor.
-		out = s2.Encode(nil, m.Body)
+		out = s2.EncodeSnappy(buffer, m.Body) // few languages have a library for the extensions of S2
 	default:
 		return fmt.Errorf("%w: unknown compression %d", ErrMessage, c)
 	}
@@ -57,7 +60,10 @@ func (m *Message) Compress(c Compression) error {
 
 // Decompress returns the original body of m. It fails unless the result has exactly RawBytes bytes, and RawBytes is at
 // most MaxDecompressed. Neither a false RawBytes nor crafted data can make it produce more.
-func (m *Message) Decompress() ([]byte, error) {
+func (m *Message) Decompress() ([]byte, error) { return m.DecompressInto(nil) }
+
+// DecompressInto is like Decompress, but uses the capacity of buffer for the original body if that is enough.
+func (m *Message) DecompressInto(buffer []byte) ([]byte, error) {
 	if m.Compression == None {
 		return m.Body, nil
 	}
@@ -70,14 +76,14 @@ func (m *Message) Decompress() ([]byte, error) {
 	case Zstd:
 		// The capacity of the destination is a hard limit on the decoder's output. The decoder checks it after each
 		// block of at most 128 KiB, by which time the buffer may have grown by a quarter.
-		out, err = zstdDecoder().DecodeAll(m.Body, make([]byte, 0, m.RawBytes))
+		out, err = zstdDecoder().DecodeAll(m.Body, withCapacity(buffer, int(m.RawBytes)))
 	case S2:
 		var n int
 		if n, err = s2.DecodedLen(m.Body); err == nil && n != int(m.RawBytes) {
 			err = fmt.Errorf("the message declares %d bytes, but its s2 block declares %d", m.RawBytes, n)
 		}
 		if err == nil {
-			out, err = s2.Decode(make([]byte, n), m.Body)
+			out, err = s2.Decode(withCapacity(buffer, n), m.Body)
 		}
 	default:
 		err = fmt.Errorf("unknown compression %d", m.Compression)
@@ -89,4 +95,12 @@ func (m *Message) Decompress() ([]byte, error) {
 		return nil, fmt.Errorf("%w: compressed body: %w", ErrMessage, err)
 	}
 	return out, nil
+}
+
+// withCapacity returns an empty slice with a capacity of exactly n, which lies in buffer if it fits.
+func withCapacity(buffer []byte, n int) []byte {
+	if buffer == nil || cap(buffer) < n {
+		return make([]byte, 0, n)
+	}
+	return buffer[:0:n]
 }

@@ -58,6 +58,7 @@ type config struct {
 	totalOrder                          []string
 	delayLevels                         []time.Duration
 	classicThreads                      int
+	compression                         client.Compression
 	transactionCheck, shutdownTimeout   time.Duration
 }
 
@@ -123,6 +124,8 @@ func parseFlags(args []string, stdout io.Writer) (*config, error) {
 		"add a consumer's new tags to its group's filter once no consumer with the old tags remains")
 	f.StringSliceVar(&c.totalOrder, "total-order", nil,
 		"`TOPICS` that keep all their messages in order although they have several queues; separated by commas")
+	compress := f.String("compress", "auto",
+		"`auto|none`: whether to compress bodies of over 512 bytes and up to 4 KiB with Snappy")
 	levels := f.String("delay-levels", classic.DefaultDelayLevels,
 		"`DELAYS` of the classic clients' levels, as in RocketMQ's messageDelayLevel")
 	f.DurationVar(&c.transactionCheck, "transaction-check", gateway.DefaultTransactionCheck,
@@ -152,6 +155,13 @@ func parseFlags(args []string, stdout io.Writer) (*config, error) {
 		return nil, errors.New("--shutdown-timeout cannot be negative")
 	case c.advertise != "" && !isDialable(c.advertise):
 		return nil, fmt.Errorf("--advertise %q: expected one HOST:PORT that clients can connect to", c.advertise)
+	}
+	switch *compress {
+	case "auto":
+	case "none":
+		c.compression = client.CompressNone
+	default:
+		return nil, fmt.Errorf("--compress %q: expected auto or none", *compress)
 	}
 	for _, topic := range c.totalOrder {
 		if err := bridge.CheckTopic(topic); err != nil {
@@ -195,6 +205,7 @@ func (c *config) options(log *slog.Logger) (o gateway.Options, store *certificat
 		Addr: c.addr, Plaintext: c.plaintext || c.cert == "", Create: c.create, TransactionCheck: c.transactionCheck,
 		Advertise: c.advertise, ClassicThreads: c.classicThreads, Logger: log,
 		DelayLevels: c.delayLevels, TotalOrderTopics: c.totalOrder, WidenFilters: c.widenFilters,
+		Compression: c.compression,
 	}
 	if o.Client.TLS, err = client.TLSFromEnv(); err != nil {
 		return o, nil, err

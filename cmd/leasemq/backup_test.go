@@ -96,7 +96,7 @@ func TestClientsTellARestoreWithANewIdentityFromItsOriginal(t *testing.T) {
 func TestBackupOfABrokerThatIsKilled(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		b, dir := newBroker(t, "--segment-size", "1MiB"), t.TempDir()
-		at(t, b, strings.Repeat(strings.Repeat("x", 1000)+"\n", 4000), "send", "--topic", "t")
+		at(t, b, strings.Repeat(strings.Repeat("x", 1000)+"\n", 4000), "send", "--topic", "t", "--compress", "none")
 		ended := make(chan result, 1)
 		go func() { ended <- leasemq(t, nil, "backup", dir, "--rate", "1MiB", "--timeout", "1s", "--addr", b.Addr) }()
 		testwait.Until(t, "the first segment is copied", func() bool {
@@ -142,7 +142,7 @@ func TestBackupToAFullDisk(t *testing.T) {
 		disk := mounted(t, "-t", "tmpfs", "-o", "size=2m", "tmpfs")
 		dir := filepath.Join(disk, "backup")
 		b := newBroker(t, "--segment-size", "1MiB")
-		at(t, b, strings.Repeat(strings.Repeat("x", 1000)+"\n", 2000), "send", "--topic", "t")
+		at(t, b, strings.Repeat(strings.Repeat("x", 1000)+"\n", 2000), "send", "--topic", "t", "--compress", "none")
 		r := leasemq(t, nil, "backup", dir, "--addr", b.Addr)
 		if r.code != exitError || !strings.Contains(r.stderr, "no space left on device") {
 			t.Fatalf("exit code %d: %s", r.code, r.stderr)

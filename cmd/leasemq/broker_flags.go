@@ -91,6 +91,8 @@ func defineBrokerFlags(flags *pflag.FlagSet, f *server.Config) {
 	flags.Var(&word{&f.APIClientCert, []string{"required", "none"}}, "api-client-cert",
 		"whether callers of --api need a certificate from --tls-client-ca, in addition to their password (default: "+
 			"required if that CA and --api-tls are set)")
+	flags.Var((*compressionFlag)(&f.APICompress), "api-compress",
+		"compression of the bodies that are sent through --api: "+compressionUsage)
 	flags.StringVar(&f.Profiles, "profile", "",
 		"`HOST:PORT` where profiles for go tool pprof are served; use a loopback address (default: nowhere)")
 	defineLogFlags(flags, &f.LogLevel, &f.LogFormat)

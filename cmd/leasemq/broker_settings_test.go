@@ -31,6 +31,9 @@ func threeOf(t *testing.T, f *pflag.Flag) [3]string {
 	if choice, ok := f.Value.(*word); ok {
 		return [3]string{choice.from[len(choice.from)-1], choice.from[1], choice.from[len(choice.from)-1]}
 	}
+	if _, ok := f.Value.(*compressionFlag); ok {
+		return [3]string{"none", "zstd", "s2"}
+	}
 	values, ok := map[string][3]string{
 		"duration": {"5h", "6h", "7h"}, "SIZE": {"64MiB", "128MiB", "192MiB"}, "PERCENT": {"55", "56%", "57"},
 		"HOST:PORT": {"127.0.0.1:1111", "127.0.0.1:2222", "127.0.0.1:3333"}, "HOST:PORT|none": {"127.0.0.1:1111", "none", "127.0.0.1:3333"},

@@ -135,7 +135,7 @@ repair' moved aside, except for records that are still in the log.`,
 			"one) in local time; or 90m (ago)")
 	flags.StringVar(&f.until, "until", "", "show records stored before this `TIME`")
 	flags.IntVar(&f.limit, "limit", 0, "maximum number of records to show")
-	flags.BoolVar(&f.body, "body", false, "print the bodies of messages, as stored")
+	flags.BoolVar(&f.body, "body", false, "print the bodies of messages, decompressed")
 	flags.BoolVar(&f.aside, "aside", false, "also print the records in files that were moved aside")
 	return c
 }

@@ -180,7 +180,7 @@ func TestSearchFindsJobsThatOutliveTheirQueue(t *testing.T) {
 			if seen.Begin >= 2 {
 				break
 			}
-			at(t, b, strings.Repeat(strings.Repeat("x", 1000)+"\n", 600), "send", "--topic", "t")
+			at(t, b, strings.Repeat(strings.Repeat("x", 1000)+"\n", 600), "send", "--topic", "t", "--compress", "none")
 			at(t, b, "", "pop", "--topic", "t", "--group", "g", "--max", "600")
 			time.Sleep(30 * time.Second)
 		}

@@ -125,6 +125,7 @@ func (a *app) outboxRelayCommand() *cobra.Command {
 	flags.StringVar(&urlFile, "database-url-file", "", "`FILE` with the database's URL, read again for each connection; overrides "+databaseURLEnv)
 	flags.StringVar(&shards, "shards", "", shardsUsage)
 	flags.StringVar(&health, "health", "", "`HOST:PORT` where /healthz and /metrics are served (default: nowhere)")
+	flags.Var((*compressionFlag)(&o.Compression), "compress", "compression of bodies: "+compressionUsage)
 	durationVar(flags, &o.Takeover, "takeover-after", outboxrelay.DefaultTakeover,
 		"time until another relay replaces this one if it dies or freezes")
 	return c

@@ -31,16 +31,14 @@ type sendFlags struct {
 	replace     bool
 	properties  []client.Property
 	priority    client.Priority
-	compress    choice
+	compress    client.Compression
 	when        delayFlags
 	wait        bool
 	waiting     waitFlags
 }
 
-var compressions = map[string]client.Compression{"zstd": client.CompressZstd, "s2": client.CompressS2, "none": client.CompressNone}
-
 func (a *app) sendCommand() *cobra.Command {
-	f := sendFlags{format: oneOf("lines", "whole", "jsonl", "csv"), compress: oneOf("zstd", "s2", "none")}
+	f := sendFlags{format: oneOf("lines", "whole", "jsonl", "csv")}
 	c := &cobra.Command{
 		Use:   "send --topic T [TEXT...]",
 		Short: "Send a text, or each line of a file, as a message",
@@ -135,9 +133,7 @@ command stops reading and exits with an error.`,
 	flags.Func("property",
 		"add the property `NAME=VALUE` to messages that have no property of that name; can be repeated",
 		f.addProperty)
-	flags.Var(&f.compress, "compress",
-		"compression for bodies over 4 KiB, used if it makes them smaller; choose none if your consumers "+
-			"cannot decompress")
+	flags.Var((*compressionFlag)(&f.compress), "compress", "compression of bodies: "+compressionUsage)
 	c.MarkFlagRequired("topic")
 	f.when.add(c)
 	flags.BoolVar(&f.wait, "wait", false, "wait until the job has ended, and print its result; the input must be one message")
@@ -146,7 +142,7 @@ command stops reading and exits with an error.`,
 }
 
 func (f *sendFlags) producerOptions(retryFor time.Duration) client.ProducerOptions {
-	return client.ProducerOptions{Create: true, RetryFor: retryFor, Compression: compressions[f.compress.value]}
+	return client.ProducerOptions{Create: true, RetryFor: retryFor, Compression: f.compress}
 }
 
 func (f *sendFlags) addProperty(s string) error {

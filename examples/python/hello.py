@@ -39,6 +39,8 @@ pop = struct.pack("<QQQIIIHBBB", 0, 0, 0, 0, 0, 5000, 1, 0, 0, 0) + short(b"gree
 answer = call(POP, session + pop)
 if struct.unpack_from("<I", answer, 16)[0] == 1:  # one message: its row is at 20, its record at 140
     receipt, record = answer[56:136], answer[140:140 + struct.unpack_from("<I", answer, 24)[0]]
+    if record[104]:  # the field "compression"
+        sys.exit("the body is compressed, and this client cannot decompress it")
     print(record[-struct.unpack_from("<I", record, 112)[0]:].decode())
     call_for_one(ACK, session + struct.pack("<IB", 1, 0) + short(receipt))
 call(UNREGISTER, session)

@@ -84,8 +84,10 @@ func run(ctx context.Context, shards *client.Shards, l load) (map[string]*count,
 			}, client.Handlers(256)))
 		})
 	}
-	// Without FailFast, every goroutine would soon wait for a shard that is down.
-	producer, began := shards.Producer(client.ProducerOptions{FailFast: true}), time.Now().UnixNano()
+	producer, began := shards.Producer(client.ProducerOptions{
+		FailFast:    true,                // otherwise every goroutine would soon wait for a shard that is down
+		Compression: client.CompressNone, // the bodies are zeroes, which would shrink to almost nothing
+	}), time.Now().UnixNano()
 	for range l.senders {
 		all.Go(func() {
 			for ctx.Err() == nil {

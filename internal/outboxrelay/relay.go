@@ -38,6 +38,7 @@ type Options struct {
 	// EndsWhenRefused makes Run return once the database has refused the login for twice the time Takeover. It is for a
 	// supervisor that passes a new password only at a start.
 	EndsWhenRefused bool
+	Compression     client.Compression
 
 	// Tests shorten these times.
 	batchTimeout time.Duration // from the read of a batch until its sends are abandoned
@@ -103,7 +104,8 @@ func (r *Relay) RunSharded(ctx context.Context, dial func(context.Context) (*cli
 }
 
 func (r *Relay) addTarget(c *client.Client) {
-	r.targets = append(r.targets, target{c, c.Producer(client.ProducerOptions{Create: true, RetryFor: r.options.batchTimeout})})
+	o := client.ProducerOptions{Create: true, RetryFor: r.options.batchTimeout, Compression: r.options.Compression}
+	r.targets = append(r.targets, target{c, c.Producer(o)})
 }
 
 func (r *Relay) run(ctx context.Context, dial func(context.Context) (io.Closer, error)) (err error) {

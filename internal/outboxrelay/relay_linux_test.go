@@ -35,6 +35,7 @@ func TestRelay(t *testing.T) {
 			"only committed rows become jobs":                commitAndRollback,
 			"an open transaction delays no other row":        openTransaction,
 			"invalid rows are marked and block nothing":      invalidRows,
+			"small bodies are compressed unless that is off": smallBodies,
 			"large rows keep their order":                    largeRows,
 			"a topic that refuses rows delays no other":      forbiddenTopic,
 			"a refused row holds back its order key":         refusedRow,
@@ -160,6 +161,24 @@ func largeRows(t *testing.T, s *shop) {
 	s.startRelay(Options{Takeover: time.Second, batchTimeout: testwait.Limit}, s.dial)
 	s.awaitWaiting()
 	s.expectBodies("t", want...)
+}
+
+func smallBodies(t *testing.T, s *shop) {
+	body := strings.Repeat("0123456789", 400)
+	for topic, compression := range map[string]client.Compression{"auto": client.CompressDefault, "none": client.CompressNone} {
+		s.add(s.db, topic, "k", body)
+		s.add(s.db, topic, "k", body)
+		relay := s.startRelay(Options{Takeover: time.Second, Compression: compression}, s.dial)
+		s.awaitWaiting()
+		relay.stop()
+		s.expectBodies(topic, body, body)
+		stored := s.stored(topic)
+		_, first := codec.MessageID(stored[0].ID).Birth()
+		_, second := codec.MessageID(stored[1].ID).Birth()
+		if logBytes := int(second - first); (logBytes < len(body)) != (compression == client.CompressDefault) {
+			t.Errorf("%s: a body of %d bytes takes %d in the log", topic, len(body), logBytes)
+		}
+	}
 }
 
 func forbiddenTopic(t *testing.T, s *shop) {

@@ -58,7 +58,7 @@ func startAPI(
 	proxies, _ := webport.ParseProxies(f.proxyList()) // checkProxies has validated them
 	o := httpapi.Options{
 		Listener: listener, Hosts: f.proxiedHosts(), Connect: own.open, LoginLimit: logins, Logger: logger,
-		MaxConnections: httpapi.ConnectionLimit(), Proxies: proxies, Awake: own.awake,
+		MaxConnections: httpapi.ConnectionLimit(), Proxies: proxies, Awake: own.awake, Compression: f.APICompress,
 		HasLeader: func() bool {
 			node := own.node.Load()
 			if own.connect.Load() == nil {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -29,6 +30,7 @@ type Config struct {
 	API              string
 	APITLS           bool
 	APIClientCert    string // "required", "none", or empty if the setting is not given
+	APICompress      client.Compression
 	TrustedProxies   []string
 	Profiles         string
 

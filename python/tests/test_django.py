@@ -201,12 +201,18 @@ def test_a_worker_runs_only_tasks_whatever_a_message_names(site, sender):
             default_task_backend.get_result(id)
 
 
-def test_a_compressed_job_from_another_program_has_a_result(site):
+def test_a_compressed_job_from_another_program_has_its_arguments_and_its_result(site):
     site.configure()
-    body = json.dumps({"args": ["7" + " " * 5000]})
-    said = site.project.broker.run("send", "--topic", "django-default", "--tag", "django_tasks.act", "-o", "json", body)
+    sent = {}
+    for compression, length in (("auto", 1000), ("auto", 5000), ("s2", 100_000)):
+        argument = "7" + " " * length
+        flags = ("--topic", "django-default", "--tag", "django_tasks.act", "--compress", compression, "-o", "json")
+        said = site.project.broker.run("send", *flags, json.dumps({"args": [argument]}))
+        sent[json.loads(said)["id"]] = argument
     site.drain()
-    assert tasks.act.get_result(json.loads(said)["id"]).return_value == 7
+    for id, argument in sent.items():
+        result = tasks.act.get_result(id)
+        assert (result.args, result.return_value) == ([argument], 7)
 
 
 def test_only_a_module_for_another_queue_is_skipped(tmp_path, monkeypatch, caplog):

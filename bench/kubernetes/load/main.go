@@ -128,7 +128,7 @@ func flood(ctx context.Context) {
 	var senders sync.WaitGroup
 	for range 8 {
 		senders.Go(func() {
-			p := dial().Producer(client.ProducerOptions{Create: true})
+			p := dial().Producer(client.ProducerOptions{Create: true, Compression: client.CompressNone})
 			for ctx.Err() == nil {
 				if _, err := p.Send(ctx, &client.Message{Topic: "flood", Body: make([]byte, 1024)}); err != nil {
 					log.Print(err)

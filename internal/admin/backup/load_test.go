@@ -48,7 +48,7 @@ func TestBackupUnderLoad(t *testing.T) {
 	defer sync.OnceFunc(func() { close(stop) })()
 	for worker := range 3 {
 		done.Go(func() { // sends
-			p := r.Producer(client.ProducerOptions{})
+			p := r.Producer(client.ProducerOptions{Compression: client.CompressNone})
 			for n := 0; ; n++ {
 				select {
 				case <-stop:

@@ -78,7 +78,7 @@ func within(t *testing.T) context.Context {
 // send sends messages of 1 KiB whose bodies begin with a name each.
 func (r *running) send(names ...string) {
 	r.t.Helper()
-	p := r.Producer(client.ProducerOptions{})
+	p := r.Producer(client.ProducerOptions{Compression: client.CompressNone})
 	for _, name := range names {
 		if _, err := p.Send(within(r.t), message(name)); err != nil {
 			r.t.Fatal(err)

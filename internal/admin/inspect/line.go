@@ -37,7 +37,7 @@ type Line struct {
 	Session string `json:"session,omitempty"` // a decimal string, because the id may not fit a float64
 	Detail  string `json:"detail,omitempty"`  // the remaining contents of the record, for people to read
 
-	Compression string `json:"compression,omitempty"` // compression of Body, which is not decompressed
+	Compression string `json:"compression,omitempty"` // of the body as stored; Body is decompressed
 	Body        []byte `json:"body,omitempty"`        // only with Filter.Body
 }
 
@@ -142,10 +142,15 @@ func (d *describer) stored(l *Line, r *mmaplog.Record, topic uint32, queue *uint
 	if l.Compression != "" {
 		parts = append(parts, l.Compression)
 	}
-	l.Detail = strings.Join(parts, ", ")
 	if d.body {
-		l.Body = append([]byte{}, v.Body...)
+		message := v.Message()
+		if body, err := message.Decompress(); err != nil {
+			parts = append(parts, err.Error())
+		} else {
+			l.Body = append([]byte{}, body...)
+		}
 	}
+	l.Detail = strings.Join(parts, ", ")
 }
 
 // dueText formats the due time of a delayed message, and says if it is a calendar time.

@@ -149,7 +149,7 @@ func (run *crashRun) start(ctx context.Context, addr string) (producers, consume
 		if i < run.o.Producers {
 			producers.Go(func() {
 				defer c.Close()
-				run.produce(ctx, c.Producer(client.ProducerOptions{}))
+				run.produce(ctx, c.Producer(client.ProducerOptions{Compression: client.CompressNone}))
 			})
 			continue
 		}

@@ -30,7 +30,7 @@ func (l *long) produce(ctx context.Context, c *client.Client, random *rand.Rand)
 	due := time.Now()
 	for n := 0; l.sending.Err() == nil; n++ {
 		if n%longBatches == 0 {
-			p = c.Producer(client.ProducerOptions{})
+			p = c.Producer(client.ProducerOptions{Compression: client.CompressNone})
 			l.producers.Add(1)
 		}
 		messages := make([]*client.Message, 1+random.IntN(longBatch))

@@ -42,7 +42,7 @@ const (
 
 // produce sends batches at a limited rate, and records their outcomes in the ledgers.
 func (r *rounds) produce(ctx context.Context, c *client.Client, random *rand.Rand) {
-	p := c.Producer(client.ProducerOptions{})
+	p := c.Producer(client.ProducerOptions{Compression: client.CompressNone})
 	var results []client.SendResult
 	due := time.Now()
 	for r.sending.Err() == nil {

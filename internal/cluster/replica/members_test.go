@@ -220,7 +220,7 @@ func TestSingleBrokerBecomesAClusterAndGrowsToFive(t *testing.T) {
 			s.Client, err = client.Dial(s.ctx, "cluster", client.Options{Dialer: c.connect, Logger: slog.New(slog.DiscardHandler)})
 			must(t, err)
 			t.Cleanup(func() { s.Close() })
-			s.producer = s.Producer(client.ProducerOptions{})
+			s.producer = s.Producer(client.ProducerOptions{Compression: client.CompressNone})
 			must(t, s.CreateTopicWith(s.ctx, topic, client.TopicOptions{Queues: 1}))
 			must(t, s.CreateGroupWith(s.ctx, "g", client.GroupOptions{Invisible: time.Hour}))
 			s.send("single")

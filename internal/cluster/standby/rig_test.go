@@ -124,7 +124,7 @@ func (s *site) crash() {
 // send sends n messages of 1 KiB.
 func (s *site) send(n int) {
 	s.t.Helper()
-	p := s.Producer(client.ProducerOptions{Create: true})
+	p := s.Producer(client.ProducerOptions{Create: true, Compression: client.CompressNone})
 	for range n {
 		_, err := p.Send(s.t.Context(), &client.Message{Topic: "t", Body: fmt.Appendf(make([]byte, 1000), "job")})
 		must(s.t, err)

@@ -51,6 +51,8 @@ type Options struct {
 	TotalOrderTopics []string
 	// WidenFilters adds a consumer's new tags to its group's filter, once no consumer with the old tags remains.
 	WidenFilters bool
+	// Compression is CompressDefault or CompressNone. Bodies above 4 KiB are stored uncompressed in either case.
+	Compression client.Compression
 	// Logger defaults to slog.Default().
 	Logger *slog.Logger
 }

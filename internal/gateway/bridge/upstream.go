@@ -97,9 +97,10 @@ func (u *Upstream) Connect(ctx context.Context) (*Connection, error) {
 		u.b.Log.Warn("cannot connect to the broker", "user", u.user, "error", err)
 		return nil, fmt.Errorf("%w: %w", client.ErrNotConnected, err)
 	}
-	// RocketMQ does not compress either, and a limit on the bytes of a pop then also limits the reply.
-	options := client.ProducerOptions{Create: u.b.Options.Create, Compression: client.CompressNone}
-	c := &Connection{dialed, dialed.Producer(options)}
+	producer := dialed.Producer(client.ProducerOptions{Create: u.b.Options.Create, Compression: u.b.Options.Compression})
+	// The gateway decompresses a whole pop for its reply, which large compressed bodies could make a gigabyte long.
+	clienthook.Of(producer).CompressOnlySmallBodies()
+	c := &Connection{dialed, producer}
 	u.conn.Store(c)
 	return c, nil
 }

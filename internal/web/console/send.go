@@ -44,7 +44,7 @@ func send(ctx context.Context, broker *client.Client, q url.Values) (any, error)
 		return nil, err
 	}
 	// The user is waiting for the answer, so the producer does not retry.
-	r, err := broker.Producer(client.ProducerOptions{NotIdempotent: true}).Send(ctx, m)
+	r, err := broker.Producer(client.ProducerOptions{NotIdempotent: true, Compression: client.CompressZstd}).Send(ctx, m)
 	if err != nil {
 		return nil, err
 	}

@@ -74,13 +74,18 @@ type logins struct {
 	secret  string // the key of the hashes
 	running sync.WaitGroup
 
+	compression client.Compression
+
 	mu     sync.Mutex // never held during a call to the broker
 	byKey  map[loginKey]*login
 	closed bool
 }
 
-func newLogins(connect func(context.Context, string) (net.Conn, error), limit *loginlimit.Limit) *logins {
-	return &logins{connect: connect, limit: limit, secret: rand.Text(), byKey: map[loginKey]*login{}}
+func newLogins(o *Options) *logins {
+	return &logins{
+		connect: o.Connect, limit: o.LoginLimit, compression: o.Compression, secret: rand.Text(),
+		byKey: map[loginKey]*login{},
+	}
 }
 
 // acquire returns the login for the credentials of r. While the broker is not available, it keeps trying for
@@ -248,7 +253,8 @@ func (ls *logins) run(l *login, o client.Options, endAttempt func()) {
 	}
 	defer c.Close()
 	ls.mu.Lock()
-	l.client, l.producer, l.creator = c, c.Producer(client.ProducerOptions{}), c.Producer(client.ProducerOptions{Create: true})
+	l.client, l.producer = c, c.Producer(client.ProducerOptions{Compression: ls.compression})
+	l.creator = c.Producer(client.ProducerOptions{Create: true, Compression: ls.compression})
 	ls.mu.Unlock()
 	close(l.ready)
 

@@ -43,7 +43,7 @@ func (x *exchange) replaceOnce(ctx context.Context, messages ...*client.Message)
 		}
 	}
 	create, _ := x.boolean("create") // exchange.producer has checked it
-	producer := x.login.client.Producer(client.ProducerOptions{Create: create})
+	producer := x.login.client.Producer(client.ProducerOptions{Create: create, Compression: x.server.opts.Compression})
 	clienthook.Of(producer).SetID(x.producerID(requestKey, messages))
 	results, _ := producer.SendBatch(ctx, x.topic, messages) // each result has its own error
 	for i := range results {

@@ -246,7 +246,7 @@ func TestUserLimits(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		w.send("x", as("ada"))
 		time.Sleep(2 * time.Second)
-		w.send(strings.Repeat("x", 2<<10), as("ada"))
+		w.roundTrip(w.newRequest("POST "+jobs+"/messages", io.LimitReader(rand.Reader, 2<<10), as("ada"))).want(201)
 		w.post(jobs+"/messages", "x", as("ada")).want(201).after(time.Second) // a short delay is waited out
 
 		time.Sleep(2 * time.Second)

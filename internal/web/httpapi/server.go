@@ -26,6 +26,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/internal/web/webport"
 )
@@ -70,6 +71,8 @@ type Options struct {
 	DefaultGroup func(topic, user string) string
 	// MayLook reports whether a user may read the messages of a topic. It spares the broker lookups that it would refuse.
 	MayLook func(topic, user string) bool
+	// Compression applies to the bodies that callers send.
+	Compression client.Compression
 	// LoginLimit limits the guessing of passwords.
 	LoginLimit *loginlimit.Limit
 	Logger     *slog.Logger
@@ -97,7 +100,7 @@ type Server struct {
 // Start serves requests in the background until Shutdown is called.
 func Start(o Options) *Server {
 	s := &Server{
-		opts: o, logins: newLogins(o.Connect, o.LoginLimit),
+		opts: o, logins: newLogins(&o),
 		bodies: semaphore.NewWeighted(budgetBytes), responses: responseBudget{freeBytes: budgetBytes},
 		parsers: semaphore.NewWeighted(maxParsers), lookups: semaphore.NewWeighted(maxLookups),
 	}

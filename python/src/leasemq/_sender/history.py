@@ -13,6 +13,7 @@ from .._errors import Error, Refused
 from . import jobwire, wire
 from .jobwire import JobRef, WaitAnswer, _Reader, not_found
 from .requestqueue import Request
+from .storedbody import StoredBody
 from .wire import short
 
 _FOUND = struct.Struct("<B16sHQQ8xQ")
@@ -41,8 +42,7 @@ class PastAttempt(NamedTuple):
 class History(NamedTuple):
     answer: WaitAnswer
     tag: str
-    body: bytes
-    """Empty if another client has compressed it."""
+    body: StoredBody
     token: str
     """The property TOKEN, or ""."""
     sent_at: datetime
@@ -210,10 +210,10 @@ def _parse_peek(body: bytes) -> bytes:
     return records[rows[0][0] :][: rows[0][1]] if rows else b""
 
 
-def _parse_record(record: bytes) -> tuple[str, bytes, str]:
-    """Returns the tag, the body and the token. The package cannot decompress, so a compressed body is empty."""
+def _parse_record(record: bytes) -> tuple[str, StoredBody, str]:
+    """Returns the tag, the body and the token."""
     message = record[_RECORD_MESSAGE]
-    compression, _, *lengths, body_bytes, _ = wire._MESSAGE_HEAD.unpack_from(message)
+    compression, _, *lengths, body_bytes, original_bytes = wire._MESSAGE_HEAD.unpack_from(message)
     body_at = len(message) - body_bytes
     tag = message[body_at - sum(lengths) :][: lengths[0]].decode(errors="replace")
     properties, token = _Reader(message[body_at - lengths[-1] : body_at]), ""
@@ -221,7 +221,7 @@ def _parse_record(record: bytes) -> tuple[str, bytes, str]:
         name, value = map(properties.take, _PROPERTY_HEAD.unpack(properties.take(_PROPERTY_HEAD.size)))
         if name == TOKEN.encode():
             token = value.decode(errors="replace")
-    return tag, b"" if compression else message[body_at:], token
+    return tag, StoredBody(message[body_at:], compression, original_bytes), token
 
 
 def _parse_attempts(body: bytes) -> list[PastAttempt]:

@@ -174,7 +174,11 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
         if task is None:
             raise JobNotFound(f"the job {id} does not belong to a task of this backend that this process has imported")
         try:
-            result = self._decode(task, _tasks.result_id(id, {TOKEN: history.token}), answer.job.topic, history.body)
+            body = history.body.decompress()
+        except ValueError as error:
+            raise Error(f"the job {id} cannot be read: {error}") from None
+        try:
+            result = self._decode(task, _tasks.result_id(id, {TOKEN: history.token}), answer.job.topic, body)
         except CannotRun as error:
             raise JobNotFound(f"the job {id} cannot be read: {error}") from None
 
