@@ -46,8 +46,9 @@ spec:
   serviceName: leasemq-peers
   replicas: 3 # LEASEMQ_CLUSTER must list them all
   podManagementPolicy: Parallel # the first node is not ready until the others run
-  # A RollingUpdate would stop a pod while another one is down. kubernetes-restart obeys the disruption budget.
-  updateStrategy: {type: OnDelete}
+  # With a partition as high as replicas, a change reaches no pod, not even a lost one. kubernetes-restart lowers it by one
+  # pod at a time, and only while the disruption budget allows that pod to stop.
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 3}}
   selector:
     matchLabels: {app.kubernetes.io/name: leasemq}
   template:
