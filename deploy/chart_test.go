@@ -326,7 +326,7 @@ func TestARenderWithoutTheClusterInventsNoSecret(t *testing.T) {
 }
 
 // kubectl applies hooks as ordinary objects, and does not run a Job again.
-func TestTwoRendersDifferOnlyInTheirJob(t *testing.T) {
+func TestTwoRendersDifferOnlyInTheirJobs(t *testing.T) {
 	t.Parallel()
 	const values = everything + ",monitoring.existingSecret=token,cluster.existingSecret=secret"
 	var renders [2]objects
@@ -343,8 +343,14 @@ func TestTwoRendersDifferOnlyInTheirJob(t *testing.T) {
 			differing = append(differing, name)
 		}
 	}
-	if len(differing) != 1 || !strings.HasPrefix(differing[0], "Job leasemq-apply-") || renders[1][differing[0]] != nil {
-		t.Errorf("the Jobs, pods and differing objects are %v", differing)
+	slices.Sort(differing)
+	if len(differing) != 2 {
+		t.Fatalf("the Jobs, pods and differing objects are %v", differing)
+	}
+	for i, prefix := range []string{"Job leasemq-apply-", "Job leasemq-check-"} {
+		if !strings.HasPrefix(differing[i], prefix) || renders[1][differing[i]] != nil {
+			t.Errorf("%s is not a new Job whose name begins with %q", differing[i], prefix)
+		}
 	}
 }
 
@@ -372,8 +378,13 @@ func TestAPodHasOnlyTheSettingsOfItsOwnTemplate(t *testing.T) {
 	if volumes := fmt.Sprint(field(set, "spec.template.spec.volumes")); strings.Contains(volumes, "configMap") {
 		t.Errorf("the pods share a ConfigMap: %s", volumes)
 	}
-	if field(set, "spec.updateStrategy.rollingUpdate.partition") != uint64(0) {
-		t.Error("a deleted pod can return with its old template")
+	// Kubernetes adds a partition of 0 unless the type is stated alone.
+	if strategy := fmt.Sprint(field(set, "spec.updateStrategy")); strategy != "map[type:RollingUpdate]" {
+		t.Errorf("with the strategy %s, every lost pod gets the new template", strategy)
+	}
+	plain := parseObjects(t, read(t, "deploy/kubernetes-cluster.yaml"))["StatefulSet leasemq"]
+	if field(plain, "spec.updateStrategy.rollingUpdate.partition") != field(plain, "spec.replicas") {
+		t.Errorf("with the strategy %v, a lost pod gets the new template", field(plain, "spec.updateStrategy"))
 	}
 }
 

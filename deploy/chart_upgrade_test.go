@@ -171,19 +171,3 @@ func TestChartRefusesDangerousChanges(t *testing.T) {
 		})
 	}
 }
-
-func TestAnUpgradeKeepsTheGeneratedSecrets(t *testing.T) {
-	t.Parallel()
-	const values = "nodes=3"
-	before := installed(t, values)
-	text, err := before.template(t, "leasemq", values)
-	if err != nil {
-		t.Fatal(err)
-	}
-	after := parseObjects(t, text)
-	for name, key := range map[string]string{"Secret leasemq-cluster": "data.secret", "Secret leasemq-metrics": "data.token", "Secret leasemq-login": "data.password"} {
-		if old := field(before[name], key); old == nil || field(after[name], key) != old {
-			t.Errorf("%s has changed from %v to %v", name, old, field(after[name], key))
-		}
-	}
-}

@@ -7,6 +7,8 @@ import time
 from kube import CHART, DIR, REGISTRY, SMALL, Namespace, expect, run, wait_until
 from traffic import Traffic
 
+CHANGED_PASSWORD = "a changed password"
+
 
 def _expect_refused_stranger(broker: Namespace) -> None:
     """The test cluster enforces no network policy, like many real ones."""
@@ -44,7 +46,7 @@ def default() -> None:
             expect(_topics(broker)["orders"] == want, f"revision {revision} has {_topics(broker)['orders']}")
         print("  a rollback has undone a mistaken max-age")
 
-        broker.upgrade("settings.retension=7d", wait=False)
+        broker.upgrade("settings.retension=7d", wait=False, hooks=False)
         wait_until("the broker has failed", lambda: not broker.broker_pods())
         broker.helm("rollback", "leasemq", "--wait")
         print("  a rollback has repaired a broker that did not start")
@@ -57,6 +59,48 @@ def default() -> None:
         broker.confirm("stopped=false", "this release is stopped")
         expect(broker.password() == password, "the password has changed")
         expect("168h" in broker.leasemq("config", "show"), "the setting has not reached the broker")
+
+
+def _replace_password(broker: Namespace, password: str) -> None:
+    """The new Secret has none of the labels and annotations of the old one."""
+    broker.leasemq("user", "passwd", "admin", "--password-file=-", stdin=password)
+    broker.kubectl("delete", "secret", "leasemq-login")
+    broker.kubectl("create", "secret", "generic", "leasemq-login", f"--from-literal=password={password}")
+
+
+def _expect_job(broker: Namespace, password: str, group: str) -> None:
+    expect(broker.password() == password, "the password has changed")
+    got = broker.leasemq("pop", "--topic=kept", f"--group={group}", "--until-empty").split()
+    expect(got == ["job"], f"the topic has {got}")
+
+
+def history() -> None:
+    """Under a quota, rollbacks keep a changed password and do not start a stopped release, which is installed again."""
+    with Namespace("history") as broker:
+        broker.kubectl("create", "quota", "limits", "--hard=limits.cpu=2,limits.memory=4Gi")
+        values = "resources.limits.cpu=1,podAnnotations.mesh=on"
+        broker.install(values)
+        broker.leasemq("send", "--topic=kept", "job")
+        _replace_password(broker, CHANGED_PASSWORD)
+        broker.upgrade("settings.retention=7d")
+        broker.helm("rollback", "leasemq", 1, "--wait")
+        _expect_job(broker, CHANGED_PASSWORD, "rolled-back")
+        broker.helm("test", "leasemq")
+        print("  under a quota on limits.cpu, a rollback has kept the changed password")
+
+        broker.upgrade("stopped=true")
+        stopped = broker.revision()
+        broker.refused_rollback(1, "this release is stopped")
+        hook = json.loads(broker.kubectl("get", "pods", "--selector=job-name=leasemq-rollback", "--output=json"))
+        expect(hook["items"][0]["metadata"]["annotations"]["mesh"] == "on", "the hook lacks the pods' annotations")
+        broker.upgrade("settings.retention=8d")
+        broker.helm("rollback", "leasemq", stopped)
+        expect(broker.get("statefulset/leasemq")["spec"]["replicas"] == 0, "a rollback has started the broker")
+        print("  a stopped release rolls back only to a stopped revision")
+
+        broker.helm("uninstall", "leasemq", "--wait")
+        broker.install(values)
+        _expect_job(broker, CHANGED_PASSWORD, "installed-again")
 
 
 def _await_voters(broker: Namespace, count: int) -> None:
@@ -75,10 +119,8 @@ def rollback() -> None:
         broker.leasemq("send", "--topic=kept", stdin="\n".join(jobs))
 
         pods = broker.broker_pods()
-        broker.helm("rollback", "leasemq", 1, fails=True)
-        log = broker.kubectl("logs", "job/leasemq-rollback")
-        expect("would stop these members" in log and broker.broker_pods() == pods, f"the rollback has said: {log}")
-        run("bash", "-c", re.findall(r"kubectl delete .*", log)[0])
+        broker.refused_rollback(1, "would stop these members")
+        expect(broker.broker_pods() == pods, "the rollback has restarted a pod")
         broker.upgrade("nodes=3")
         print("  the rollback is refused, and its advice lets the next upgrade pass")
 
@@ -90,11 +132,20 @@ def rollback() -> None:
         print("  after a forced rollback, the three nodes have returned on their volumes")
 
         broker.upgrade("settings.retention=7d")
-        broker.upgrade("settings.retension=7d", wait=False)
-        wait_until("the last node has failed", lambda: "leasemq-2" not in broker.broker_pods())
+        template = broker.get("statefulset/leasemq")["spec"]["template"]
+        broker.upgrade("settings.retension=7d", wait=False, fails=True)
+        expect("retension" in broker.kubectl("logs", "job/leasemq-check"), "the Job's log lacks the mistake")
+        expect(broker.get("statefulset/leasemq")["spec"]["template"] == template, "the mistake is in the template")
+        print("  a mistyped setting has not reached the StatefulSet")
+
+        broker.upgrade("settings.retension=7d", wait=False, hooks=False)
+        broker.await_crash("leasemq-2")
         broker.kubectl("annotate", "pod/leasemq-0", "refresh=now")  # makes the kubelet update the pod's volumes
         time.sleep(5)
         expect("no mistakes" in broker.leasemq("config", "check"), "the mistake has reached an old pod")
+        broker.kubectl("delete", "pod", "leasemq-0")
+        broker.await_brokers(2)
+        print("  without the check, a lost pod has returned with its old settings")
         broker.upgrade("settings.retension=null")
         got = broker.leasemq("pop", "--topic=kept", "--group=late", "--until-empty").split()
         expect(sorted(got) == sorted(jobs), f"{len(got)} of {len(jobs)} jobs are left")
@@ -113,10 +164,10 @@ def renders() -> None:
             text = broker.helm(*template, "--set", f"definitions.topics.{topic}.queues={queues}")
             broker.kubectl("apply", "-f", "-", stdin=text)
             broker.kubectl("wait", "--for=condition=Complete", "job", "--all", "--timeout=4m")
+            broker.await_brokers(3)  # the Job needs only two of them
             expect(_topics(broker)[topic]["queues"] == queues, f"the topics are {_topics(broker)}")
 
         apply_render("first", 2)
-        broker.await_brokers(3)
         pods = broker.broker_pods()
         apply_render("second", 2)
         broker.leasemq("topic", "delete", "first", "--yes")
@@ -140,3 +191,30 @@ def previous() -> None:
             traffic.verify()
         broker.confirm("users.open=false", "this release has no login")
         _expect_refused_stranger(broker)
+
+
+def login() -> None:
+    """A release of the previous chart keeps its password and its job through upgrades and rollbacks."""
+    with Namespace("login") as broker:
+        broker.install("image.tag=previous", chart=DIR / "previous/helm/leasemq")
+        broker.leasemq("send", "--topic=kept", "job")
+        password = broker.password()
+        broker.upgrade("image.tag=,settings.retension=7d", wait=False, hooks=False)
+        broker.await_crash("leasemq-0")
+        broker.helm("rollback", "leasemq", 1, "--wait")
+        _expect_job(broker, password, "previous")
+        print("  a failed upgrade was rolled back to the previous chart")
+
+        _replace_password(broker, CHANGED_PASSWORD)
+        advice = broker.refused("image.tag=", "would delete the Secret")
+        run("bash", "-c", re.findall(r"kubectl annotate .*", advice)[0])
+        broker.upgrade("image.tag=")
+        _expect_job(broker, CHANGED_PASSWORD, "upgraded")
+        strategy = broker.get("statefulset/leasemq")["spec"]["updateStrategy"]
+        expect("rollingUpdate" not in strategy, f"the upgrade has left {strategy}")
+        print("  the upgrade has kept a Secret that the operator had replaced")
+
+        broker.upgrade("stopped=true")
+        broker.kubectl("wait", "--for=delete", "pod/leasemq-0", "--timeout=1m")
+        broker.refused_rollback(1, "cannot be asked")
+        print("  the hook of the previous chart does not start a stopped release either")

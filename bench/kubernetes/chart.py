@@ -146,7 +146,8 @@ def scale() -> None:
             run("kubectl", "uncordon", *MACHINES)
 
         secret = broker.get("secret/leasemq-cluster")["data"]
-        broker.helm("uninstall", "leasemq", "--wait", "--cascade=foreground")
+        broker.helm("uninstall", "leasemq", "--cascade=foreground")  # with --wait, Helm 4 can give up at once
+        broker.kubectl("wait", "--for=delete", "statefulset/leasemq", "--timeout=2m")
         expect("earlier cluster" in broker.install(fails=True), "one node was installed on the volumes of three")
         broker.install(values)
         expect(broker.get("secret/leasemq-cluster")["data"] == secret, "the second install has another secret")
@@ -157,7 +158,7 @@ def scale() -> None:
             traffic.start_workers()
             traffic.start_senders()
             broker.upgrade("nodes=5", wait=False)
-            for pod in ("leasemq-0", "leasemq-1", "leasemq-2"):
+            for pod in ("leasemq-2", "leasemq-1", "leasemq-0"):
                 broker.kubectl("delete", "pod", pod)
                 broker.await_pod(pod)
             broker.await_brokers(5)

@@ -112,6 +112,29 @@ def upgrade() -> None:
         expect("long-go" in broker.leasemq("group", "list"), "the chart has not found the manifest's data")
 
 
+def mistake() -> None:
+    """The cluster's manifest gets a mistyped setting, and each of the other two pods is lost."""
+    with Namespace("mistake") as broker:
+        broker.kubectl("create", "secret", "generic", "leasemq-cluster", "--from-literal=secret=0123456789abcdef")
+        manifest = _manifest(ROOT / "deploy/kubernetes-cluster.yaml", VERSION)
+        broker.kubectl("apply", "-f", "-", stdin=manifest)
+        broker.await_brokers(3)
+        broker.kubectl("apply", "-f", "-", stdin=manifest.replace("value: 40GB", "value: 40 gigs"))
+        said = run(ROOT / "deploy/kubernetes-restart", broker.name, 10, fails=True)
+        expect("restarting leasemq-2" in said, said)
+        broker.await_crash("leasemq-2")
+        for pod in ("leasemq-1", "leasemq-0"):
+            broker.kubectl("delete", "pod", pod)
+            broker.await_brokers(2)
+        print("  both pods have returned with their old settings")
+        broker.kubectl("apply", "-f", "-", stdin=manifest.replace("value: 40GB", "value: 30GB"))
+        run(ROOT / "deploy/kubernetes-restart", broker.name)
+        broker.await_brokers(3)
+        broker.kubectl("delete", "pod", "leasemq-0")
+        broker.await_brokers(3)
+        expect("30GB" in str(broker.get("pod/leasemq-0")["spec"]), "a pod has lost the corrected setting")
+
+
 def machine() -> None:
     """The leader's machine loses its link, while 120 Go senders and 20 Python senders use the cluster's Service."""
     with Namespace("machine") as broker:

@@ -119,8 +119,8 @@ class Namespace:
         values = (f"image.repository={REGISTRY}/leasemq", SMALL, *values)
         return self.helm("install", "leasemq", chart, "--set", ",".join(values), "--wait", fails=fails)
 
-    def upgrade(self, values: str, wait: bool = True, fails: bool = False) -> str:
-        flags = ["--reset-then-reuse-values", "--set", values, *["--wait"] * wait]
+    def upgrade(self, values: str, wait: bool = True, fails: bool = False, hooks: bool = True) -> str:
+        flags = ["--reset-then-reuse-values", "--set", values, *["--wait"] * wait, *["--no-hooks"] * (not hooks)]
         return self.helm("upgrade", "leasemq", CHART, *flags, fails=fails)
 
     def refused(self, values: str, reason: str) -> str:
@@ -130,6 +130,16 @@ class Namespace:
 
     def confirm(self, values: str, reason: str) -> None:
         self.upgrade(values + "," + re.findall(r"confirm=\S+", self.refused(values, reason))[0])
+
+    def refused_rollback(self, revision: int, reason: str) -> None:
+        """Also follows the advice in the hook's log."""
+        self.helm("rollback", "leasemq", revision, fails=True)
+        log = self.kubectl("logs", "job/leasemq-rollback")
+        expect(reason in log, f"the rollback has said: {log}")
+        run("bash", "-c", re.findall(r"kubectl delete .*", log)[0])
+
+    def revision(self) -> int:
+        return int(json.loads(self.helm("history", "leasemq", "--output=json"))[-1]["revision"])
 
     def password(self) -> str:
         """Returns the password in the Secret leasemq-login, or "" if there is none."""
@@ -162,6 +172,13 @@ class Namespace:
 
     def await_pod(self, name: str) -> None:
         wait_until(f"{name} is ready", lambda: name in self.broker_pods())
+
+    def await_crash(self, name: str) -> None:
+        def has_crashed() -> str:
+            flags = ["--ignore-not-found", "--output=jsonpath={.status.containerStatuses[0].lastState.terminated}"]
+            return self.kubectl("get", "pod", name, *flags)
+
+        wait_until(f"{name} has crashed", has_crashed)
 
     @contextlib.contextmanager
     def restarting(self) -> Iterator[None]:

@@ -12,9 +12,10 @@ from kube import Failure, add_volumes
 SCENARIOS = {
     scenario.__name__: scenario
     for scenario in (
-        *(faults.single, faults.cluster, faults.upgrade, faults.machine, faults.rollouts, faults.kills),
+        *(faults.single, faults.cluster, faults.upgrade, faults.mistake, faults.machine),
+        *(faults.rollouts, faults.kills),
         *(chart.secure, chart.scale, chart.page),
-        *(changes.default, changes.rollback, changes.renders, changes.previous),
+        *(changes.default, changes.history, changes.rollback, changes.renders, changes.previous, changes.login),
     )
 }
 

@@ -11,18 +11,26 @@ import (
 	"github.com/leasemq/leasemq/client/admin"
 )
 
+// stoppedRelease is what the chart states in place of the number of nodes while a release is stopped.
+const stoppedRelease = "stopped"
+
 // clusterCheckRollback returns the command that the Helm chart runs before a rollback. The image has no shell that could
 // compare the output of "cluster list".
 func (a *app) clusterCheckRollback() *cobra.Command {
 	var advice, from string
 	var to int
 	c := &cobra.Command{
-		Use: "check-rollback", Short: "Fail if a rollback of the Helm chart would stop a member", Hidden: true, Args: noArguments,
+		Use: "check-rollback", Hidden: true, Args: noArguments,
+		Short: "Fail if a rollback of the Helm chart would stop a member or start a stopped release",
 	}
 	c.Flags().StringVar(&advice, "advice", "", "`TEXT` that follows a refusal")
-	c.Flags().StringVar(&from, "from", "", "`NUMBER` of nodes before the rollback; any other text means unknown")
+	c.Flags().StringVar(&from, "from", "", "`NUMBER` of nodes before the rollback, or stopped; other text means unknown")
 	c.Flags().IntVar(&to, "to", 1, "`NUMBER` of nodes after the rollback")
 	c.RunE = a.does(func(ctx context.Context, _ []string) error {
+		if from == stoppedRelease {
+			return fmt.Errorf("this release is stopped, and the rollback would start it. If a standby has taken over, "+
+				"it would deliver finished jobs again. To start it, upgrade with stopped=false first.\n%s", advice)
+		}
 		// A rollback often repairs a broker that does not start, so the broker is asked only if pods would be removed.
 		if before, err := strconv.Atoi(from); err == nil && before <= to {
 			return nil

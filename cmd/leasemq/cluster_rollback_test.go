@@ -43,3 +43,13 @@ func TestARollbackNeedsTheBrokerOnlyIfItRemovesPods(t *testing.T) {
 		}
 	})
 }
+
+func TestARollbackDoesNotStartAStoppedRelease(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t) // its pod may still be running
+		r := leasemq(t, nil, "cluster", "check-rollback", "--addr", b.Addr, "--from=stopped", "--to=1", "--advice=Run this")
+		if r.code != exitError || !strings.Contains(r.stderr, "is stopped") || !strings.Contains(r.stderr, "Run this") {
+			t.Errorf("%+v", r)
+		}
+	})
+}

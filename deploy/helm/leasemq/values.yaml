@@ -92,7 +92,7 @@ networkPolicy:
         matchLabels: {kubernetes.io/metadata.name: monitoring}
 
 # These apply to the broker's pods. nodeSelector, tolerations, podLabels and the security contexts also apply to the
-# others.
+# others, and podAnnotations also apply to the Jobs and to the pod of "helm test".
 nodeSelector: {}
 tolerations: []
 affinity: {} # a podAntiAffinity here replaces cluster.antiAffinity
@@ -100,6 +100,7 @@ topologySpreadConstraints: []
 priorityClassName: ""
 podLabels: {}
 podAnnotations: {}
+jobAnnotations: {} # they override podAnnotations for the Jobs and the test, whose pods a sidecar must not keep running
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []

@@ -85,6 +85,21 @@ which are empty if only the volumes are left.
 {{- end }}
 {{- end }}
 
+{{/* Refuses a Secret that is unusable, or that Helm would delete. It takes a list of the context, a key and the Secret. */}}
+{{- define "leasemq.checkGeneratedSecret" -}}
+{{- $ := first . }}
+{{- $key := index . 1 }}
+{{- $secret := last . }}
+{{- if not (dig "data" $key "" $secret) }}
+{{- fail (printf "the Secret %s has no key %q. Add that key, or name another Secret in the chart's values" $secret.metadata.name $key) }}
+{{- end }}
+{{- /* The revisions of 0.11, whose ConfigMap has only one key, own the Secrets. A replaced Secret lacks their annotation. */}}
+{{- $nodes := lookup "v1" "ConfigMap" $.Release.Namespace (print (include "leasemq.fullname" $) "-nodes") }}
+{{- if and $nodes (not $nodes.data.volumes) (ne (dig "annotations" "helm.sh/resource-policy" "" $secret.metadata) "keep") }}
+{{- fail (printf "Helm would delete the Secret %s in this upgrade. To keep it, first run: kubectl annotate secret --namespace %s %s helm.sh/resource-policy=keep" $secret.metadata.name $.Release.Namespace $secret.metadata.name) }}
+{{- end }}
+{{- end }}
+
 {{/* It takes a list of the context and the installed StatefulSet. */}}
 {{- define "leasemq.checkUpgrade" -}}
 {{- $ := first . }}

@@ -108,7 +108,12 @@ securityContext: {{ toJson .Values.securityContext }}
 {{- define "leasemq.commandResources" -}}
 resources:
   requests: {cpu: 50m, memory: 64Mi}
-  limits: {memory: 256Mi}
+  limits: {cpu: 250m, memory: 256Mi} # a quota on a limit admits no pod without it
+{{- end }}
+
+{{/* The annotations of a pod that runs one command. */}}
+{{- define "leasemq.commandAnnotations" -}}
+{{ mergeOverwrite (dict) (.Values.podAnnotations | default dict) (.Values.jobAnnotations | default dict) | toJson }}
 {{- end }}
 
 {{/*

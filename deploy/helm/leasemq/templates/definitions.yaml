@@ -45,6 +45,7 @@ spec:
     metadata:
       labels:
         {{- include "leasemq.podLabels" (list . "definitions") | nindent 8 }}
+      annotations: {{ include "leasemq.commandAnnotations" . }}
     spec:
       {{- include "leasemq.pod" . | nindent 6 }}
       restartPolicy: Never

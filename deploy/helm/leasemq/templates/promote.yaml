@@ -14,6 +14,7 @@ spec:
     metadata:
       labels:
         {{- include "leasemq.podLabels" (list . "promote") | nindent 8 }}
+      annotations: {{ include "leasemq.commandAnnotations" . }}
     spec:
       {{- include "leasemq.pod" . | nindent 6 }}
       restartPolicy: Never

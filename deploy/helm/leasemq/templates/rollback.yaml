@@ -6,7 +6,10 @@ kind: ConfigMap
 metadata:
   {{- include "leasemq.metadata" (list . "-nodes" "rollback") | nindent 2 }}
 data:
-  nodes: {{ quote .Values.nodes }}
+  # A revision that runs brokers reads this key. Those of 0.11 take "stopped" for unknown, and fail if no broker answers.
+  nodes: {{ ternary "stopped" .Values.nodes (not (empty .Values.stopped)) | quote }}
+  # A stopped revision starts nothing, and reads this key.
+  volumes: {{ quote .Values.nodes }}
 ---
 apiVersion: batch/v1
 kind: Job
@@ -23,6 +26,7 @@ spec:
     metadata:
       labels:
         {{- include "leasemq.podLabels" (list . "rollback") | nindent 8 }}
+      annotations: {{ include "leasemq.commandAnnotations" . }}
     spec:
       {{- include "leasemq.pod" . | nindent 6 }}
       restartPolicy: Never
@@ -41,7 +45,10 @@ spec:
           env:
             - name: NODES
               valueFrom:
-                configMapKeyRef: {name: {{ include "leasemq.fullname" . }}-nodes, key: nodes, optional: true}
+                configMapKeyRef:
+                  name: {{ include "leasemq.fullname" . }}-nodes
+                  key: {{ if .Values.stopped }}volumes{{ else }}nodes{{ end }}
+                  optional: true
             {{- include "leasemq.addressEnv" . | nindent 12 }}
             {{- include "leasemq.loginEnv" . | nindent 12 }}
           volumeMounts:

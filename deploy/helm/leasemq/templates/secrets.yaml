@@ -1,4 +1,6 @@
-{{- /* A Secret is created once. Upgrades copy its data, and an uninstall keeps it for the next install. */}}
+{{- /*
+A hook creates each Secret that is missing. It then belongs to no revision, so no upgrade, rollback or uninstall changes it.
+*/}}
 {{- $wanted := list }}
 {{- if and (not .Values.standby.source) (include "leasemq.userSecret" .) (not .Values.users.existingSecret) }}
 {{- $wanted = append $wanted (dict "suffix" "-login" "key" "password" "value" "users.existingSecret (or set users.open=true for a broker without a login)") }}
@@ -18,13 +20,17 @@
 {{- end }}
 {{- range $wanted }}
 {{- $existing := lookup "v1" "Secret" $.Release.Namespace (print (include "leasemq.fullname" $) .suffix) }}
+{{- if $existing }}
+{{- include "leasemq.checkGeneratedSecret" (list $ .key $existing) }}
+{{- else }}
 ---
 apiVersion: v1
 kind: Secret
 metadata:
   {{- include "leasemq.metadata" (list $ .suffix "broker") | nindent 2 }}
   annotations:
-    helm.sh/resource-policy: keep
+    helm.sh/hook: pre-install,pre-upgrade
 data:
-  {{ .key }}: {{ dig "data" .key (randAlphaNum 48 | b64enc) $existing | quote }}
+  {{ .key }}: {{ randAlphaNum 48 | b64enc | quote }}
+{{- end }}
 {{- end }}

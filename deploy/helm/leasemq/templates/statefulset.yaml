@@ -28,8 +28,8 @@ spec:
   serviceName: {{ include "leasemq.fullname" . }}-peers
   replicas: {{ ternary 0 .Values.nodes (or (eq $role "promoted") (not (empty .Values.stopped))) }}
   podManagementPolicy: Parallel # the first node of a cluster is not ready until the others run
-  # Without a partition, a deleted pod can return with its old template, and so without the names of new nodes.
-  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
+  # With a partition of 0, which Kubernetes adds if the type is omitted, every lost pod would get a template that fails.
+  updateStrategy: {type: RollingUpdate}
   selector:
     matchLabels: {{ toJson $selector }}
   template:

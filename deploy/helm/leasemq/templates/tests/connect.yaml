@@ -11,8 +11,8 @@ metadata:
   labels:
     {{- include "leasemq.podLabels" (list . "test") | nindent 4 }}
   annotations:
-    helm.sh/hook: test
-    helm.sh/hook-delete-policy: before-hook-creation
+    {{- $hook := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation" }}
+    {{- merge $hook (include "leasemq.commandAnnotations" . | fromJson) | toYaml | nindent 4 }}
 spec:
   {{- include "leasemq.pod" . | nindent 2 }}
   restartPolicy: Never
