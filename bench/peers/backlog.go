@@ -51,11 +51,7 @@ func (b *run) takeFromDisk(ctx context.Context, n int64, take takeFunc) (cost, e
 			return cost{}, err
 		}
 	}
-	dir := b.dir
-	if shared, ok := server.(interface{ dataDir() string }); ok {
-		dir = shared.dataDir()
-	}
-	if err := evictFiles(dir); err != nil {
+	if err := evictFiles(b.dataDir()); err != nil {
 		return cost{}, err
 	}
 	before, err := bytesReadBy(server.pids())
@@ -71,9 +67,9 @@ func (b *run) takeFromDisk(ctx context.Context, n int64, take takeFunc) (cost, e
 		return cost{}, err
 	}
 	c.diskReadBytes = after - before
-	if percent := b.percentOfBodies(c.diskReadBytes, n); percent < minDiskReadPercent {
+	if 100*c.diskReadBytes < minDiskReadPercent*b.w.leastStoredBytes(n) {
 		return cost{}, fmt.Errorf("the backlog was not on the disk: the server read only %.0f%% of it from the device; "+
-			"--dir must not be a file system in memory", percent)
+			"--dir must not be a file system in memory", b.percentOfBodies(c.diskReadBytes, n))
 	}
 	return c, nil
 }

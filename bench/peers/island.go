@@ -13,19 +13,18 @@ import (
 // One locked thread keeps it alive. Its methods may be called from any goroutine until close.
 type island struct{ calls chan func() }
 
-// newIsland creates a network namespace, which requires root.
+// newIsland creates a network namespace, which requires root. On a slow.Machine, the island is the machine's own
+// namespace, because a new one would lack the delay.
 func newIsland() (*island, error) {
 	i := &island{make(chan func())}
 	made := make(chan error)
 	go func() {
 		runtime.LockOSThread() // never unlocked, so that the thread ends with this goroutine
-		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-			made <- fmt.Errorf("a network of its own: %w", err)
-			return
-		}
-		if err := raiseLoopback(); err != nil {
-			made <- err
-			return
+		if !isOnSlowMachine() {
+			if err := enterNewNamespace(); err != nil {
+				made <- err
+				return
+			}
 		}
 		made <- nil
 		for call := range i.calls {
@@ -35,7 +34,10 @@ func newIsland() (*island, error) {
 	return i, <-made
 }
 
-func raiseLoopback() error {
+func enterNewNamespace() error {
+	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
+		return fmt.Errorf("a network of its own: %w", err)
+	}
 	s, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM, 0)
 	if err != nil {
 		return fmt.Errorf("loopback interface: %w", err)

@@ -55,37 +55,54 @@ func (k kafka) tunedFor(w workload, way string) kafka {
 	return k
 }
 
-// kafkaTuning holds the settings that must suit the workload. The zero value means one partition and no linger.
+// kafkaTuning holds the settings that must suit the workload. The zero value means one partition, no linger and no
+// compression.
 type kafkaTuning struct {
 	partitions int32
 	linger     time.Duration
+	codec      string // a key of kafkaCodecs
 }
 
 func (t kafkaTuning) String() string {
-	return fmt.Sprintf("partitions %d, linger %v", t.partitions, t.linger)
+	return strings.TrimSuffix(fmt.Sprintf("partitions %d, linger %v, %s", t.partitions, t.linger, t.codec), ", ")
 }
 
-// kafkaTunings returns the settings that are worth measuring. Kafka appends and flushes each batch separately, so it
+// kafkaTunings returns the settings that are worth measuring.
+func kafkaTunings(w workload) (tunings []kafkaTuning) {
+	if w.codecs == nil {
+		return kafkaBatchings(w)
+	}
+	for _, t := range kafkaBatchings(w) {
+		for _, codec := range w.codecs {
+			t.codec = codec
+			tunings = append(tunings, t)
+		}
+	}
+	return tunings
+}
+
+// kafkaBatchings returns the partitions and lingers that suit w. Kafka appends and flushes each batch separately, so it
 // needs large batches, or else partitions that it can write in parallel.
-func kafkaTunings(w workload) []kafkaTuning {
-	defaults := kafkaTuning{1, 10 * time.Millisecond}
+func kafkaBatchings(w workload) []kafkaTuning {
+	lingering := func(d time.Duration) kafkaTuning { return kafkaTuning{partitions: 1, linger: d} }
+	defaults := lingering(10 * time.Millisecond)
 	switch {
 	case w.apart:
-		return []kafkaTuning{{32, 0}}
+		return []kafkaTuning{{partitions: 32}}
 	case w.rate > 0 && w.flushed:
-		return []kafkaTuning{{1, 0}, {1, time.Millisecond}, {1, 5 * time.Millisecond}}
+		return []kafkaTuning{lingering(0), lingering(time.Millisecond), lingering(5 * time.Millisecond)}
 	case w.single || w.rate > 0:
-		return []kafkaTuning{{1, 0}}
+		return []kafkaTuning{lingering(0)}
 	case w.sentSingly, w.callers > 0 && w.sends && w.flushed:
-		return []kafkaTuning{{1, time.Millisecond}}
+		return []kafkaTuning{lingering(time.Millisecond)}
 	case !w.sends:
 		return []kafkaTuning{defaults}
 	case w.flushed:
 		return []kafkaTuning{defaults}
 	case w.callers > 0:
-		return []kafkaTuning{{1, time.Millisecond}, {1, 0}}
+		return []kafkaTuning{lingering(time.Millisecond), lingering(0)}
 	}
-	return []kafkaTuning{defaults, {4, 0}}
+	return []kafkaTuning{defaults, {partitions: 4}}
 }
 
 func (kafka) durability(flushed bool) string {
@@ -96,7 +113,7 @@ func (kafka) durability(flushed bool) string {
 }
 
 // warmKafka starts a server for all runs, and repeats the workloads on it for o.warmUp, but each at least once, so
-// that the JVM has compiled their code. The caller stops the server.
+// that the JVM has compiled their code. A workload's settings take turns. The caller stops the server.
 func warmKafka(ctx context.Context, o *options, works []workload, dir string) (kafka, error) {
 	server, err := startKafka(ctx, dir)
 	if err != nil {
@@ -106,7 +123,9 @@ func warmKafka(ctx context.Context, o *options, works []workload, dir string) (k
 	brief.seconds, brief.flushed, brief.sustained, brief.laps = 2*time.Second, 2*time.Second, 2*time.Second, 1
 	brief.toDisk = brief.seconds
 	for i, more := 0, until(time.Now().Add(o.warmUp)); (i < len(works) || more()) && ctx.Err() == nil; i++ {
-		once(ctx, &brief, works[i%len(works)], k, &result{Way: "warm-up"}, dir)
+		w := works[i%len(works)]
+		tunings := kafkaTunings(w)
+		once(ctx, &brief, w, k, &result{Way: tunings[i/len(works)%len(tunings)].String() + ", warm-up"}, dir)
 	}
 	return k, nil
 }
@@ -191,7 +210,8 @@ type kafkaRunning struct {
 
 func (k kafka) start(ctx context.Context, dir string, flushed bool) (_ broker, err error) {
 	r := &kafkaRunning{kafkaServer: k.warm, topic: rand.Text()[:8], flushed: flushed, shared: k.warm != nil}
-	r.kafkaTuning = kafkaTuning{max(k.tuning.partitions, 1), k.tuning.linger}
+	r.kafkaTuning = k.tuning
+	r.partitions = max(r.partitions, 1)
 	if !r.shared {
 		if r.kafkaServer, err = startKafka(ctx, dir); err != nil {
 			return nil, err

@@ -16,12 +16,19 @@ type kafkaClient struct {
 	failure     atomic.Pointer[error] // the first error of a send or an ack since takeFailure
 }
 
-// dial connects a sender. It does not compress, because the bodies are random, but recur within a large batch.
+// kafkaCodecs has the values of --codecs. The empty name is for random bodies, which are not compressed, because they
+// recur within a large batch.
+var kafkaCodecs = map[string]kgo.CompressionCodec{
+	"": kgo.NoCompression(), "none": kgo.NoCompression(),
+	"lz4": kgo.Lz4Compression(), "snappy": kgo.SnappyCompression(), "zstd": kgo.ZstdCompression(),
+}
+
+// dial connects a sender.
 func (r *kafkaRunning) dial() (c *kafkaClient, err error) {
 	c = &kafkaClient{addr: r.addr, topic: r.topic}
 	c.client, err = kgo.NewClient(kgo.SeedBrokers(r.addr), kgo.DefaultProduceTopic(r.topic),
 		kgo.ProducerLinger(r.linger), kgo.MaxBufferedRecords(postWindow),
-		kgo.ProducerBatchCompression(kgo.NoCompression()))
+		kgo.ProducerBatchCompression(kafkaCodecs[r.codec]))
 	return c, err
 }
 

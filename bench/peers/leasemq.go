@@ -189,7 +189,7 @@ func (r *oursRunning) producer(ctx context.Context, queue, way string) (producer
 	}
 	p := &oursProducer{
 		client: c, queue: queue, way: way, batch: batchOf(way, postBatch), work: make(chan []*client.Message),
-		producer: c.Producer(client.ProducerOptions{Compression: client.CompressNone}),
+		producer: c.Producer(client.ProducerOptions{}),
 	}
 	for range postWindow / p.batch {
 		p.senders.Go(p.send)

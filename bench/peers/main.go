@@ -7,6 +7,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -21,6 +22,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/bench/events"
+	"github.com/leasemq/leasemq/internal/bench/slow"
 	"github.com/leasemq/leasemq/internal/system/cpusteal"
 )
 
@@ -46,6 +49,9 @@ type options struct {
 	svg         string
 	classic     bool
 	program     string
+	bodies      string
+	codecs      string
+	slow        slow.Setting
 }
 
 // runAsChild runs a NATS server or a worker and exits, if this process was started for that purpose.
@@ -121,6 +127,9 @@ func flags() *options {
 	flag.StringVar(&o.dir, "dir", "", "where the servers' directories are made (default: the system's place for temporary files)")
 	flag.StringVar(&o.output, "o", "text", "text, markdown or json")
 	flag.StringVar(&o.chart, "chart", "", "instead of measuring, print an SVG chart of these JSON reports: a.json,b.json")
+	flag.StringVar(&o.bodies, "bodies", "random", "random, or json for events that vary")
+	flag.StringVar(&o.codecs, "codecs", "lz4,snappy,zstd,none", "those that Kafka tries with JSON; its best one counts")
+	o.slow.AddFlags(flag.CommandLine)
 	flag.Parse()
 	var given []string
 	flag.Visit(func(f *flag.Flag) { given = append(given, f.Name) })
@@ -151,6 +160,20 @@ func (o *options) check(given, arguments []string) error {
 		return errors.New("--cluster cannot be combined with --tls")
 	case o.svg != "" && (o.gateway || o.classic):
 		return errors.New("--gateway and --classic have no chart for --svg")
+	case o.bodies != "random" && o.bodies != "json":
+		return fmt.Errorf("--bodies must be random or json, not %q", o.bodies)
+	case (o.gateway || o.classic) && (o.bodies == "json" || o.slow.NeedsMachine()):
+		return errors.New("--gateway and --classic take no JSON bodies, delays, disk rate or --isolate")
+	case slices.Contains(given, "codecs") && o.bodies != "json":
+		return errors.New("--codecs needs --bodies json")
+	}
+	if err := o.slow.Check(); err != nil {
+		return err
+	}
+	for name := range strings.SplitSeq(o.codecs, ",") {
+		if _, known := kafkaCodecs[name]; !known {
+			return fmt.Errorf("--codecs: %q is not lz4, snappy, zstd or none", name)
+		}
 	}
 	if _, err := parseBatches(o.batches); err != nil {
 		return err
@@ -214,12 +237,18 @@ func measure(ctx context.Context, o *options) (err error) {
 	if o.classic {
 		return compareClassic(ctx, o, root, dir)
 	}
-	single := ours{program: o.program}
-	if o.program == "" {
+	single := ours{program: cmp.Or(o.program, os.Getenv(programEnv))}
+	if single.program == "" {
 		single.program = filepath.Join(dir, "leasemq")
 		if err := build(root, single.program); err != nil {
 			return err
 		}
+	}
+	if o.slow.NeedsMachine() && !isOnSlowMachine() {
+		if o.install {
+			available(ctx, o, &report{Skipped: map[string]string{}, Versions: map[string]string{}}, o.candidates(single))
+		}
+		return repeatOnSlowMachine(ctx, o.slow, single.program, dir)
 	}
 	me := peer(single)
 	if o.cluster {
@@ -228,6 +257,9 @@ func measure(ctx context.Context, o *options) (err error) {
 	r := &report{
 		Machine: thisMachine(root, dir), Skipped: map[string]string{}, Flags: map[string]string{},
 		Versions: map[string]string{me.name(): me.version()},
+	}
+	if r.Slowness, err = measuredSlowness(); err != nil {
+		return err
 	}
 	flag.Visit(func(f *flag.Flag) { r.Flags[f.Name] = f.Value.String() })
 	peers := available(ctx, o, r, o.candidates(single))
@@ -272,10 +304,18 @@ func compareRates(ctx context.Context, o *options, r *report, me peer, peers []p
 		if asked && !applies {
 			r.Skipped[w.id] = "--cluster runs fail-over and the flushed workloads, and fail-over needs --cluster"
 		}
-		if applies && (asked || o.work == "") {
-			w.batches, _ = parseBatches(o.batches) // check has validated them
-			works = append(works, w)
+		if !applies || !asked && o.work != "" {
+			continue
 		}
+		if o.slow.DiskMBps > 0 && !w.flushed {
+			r.Skipped[w.id] = "--disk-rate would not limit a peer that leaves its writes to the kernel"
+			continue
+		}
+		w.batches, _ = parseBatches(o.batches) // check has validated them
+		if o.bodies == "json" {
+			w.events, w.codecs = events.Pool(w.size), strings.Split(o.codecs, ",")
+		}
+		works = append(works, w)
 	}
 	ofPeers := slices.DeleteFunc(slices.Clone(works), func(w workload) bool { return w.alone })
 	if i := slices.Index(peers, peer(kafka{})); i >= 0 && len(ofPeers) > 0 {
@@ -383,7 +423,7 @@ func once(ctx context.Context, o *options, w workload, p peer, r *result, dir st
 	}
 	r.Rounds = append(r.Rounds, f)
 	fmt.Fprintf(os.Stderr, "%-16s %-24s %-14s", w.id, p.name(), r.Way)
-	for _, c := range columns(w) {
+	for _, c := range withByteColumns(columns(w), f) {
 		fmt.Fprintf(os.Stderr, " %s %s%s", c.title, c.text(c.metric(&f)), c.unit)
 	}
 	fmt.Fprintf(os.Stderr, " (%.0f%% stolen)\n", f.Stolen)
@@ -424,7 +464,15 @@ func runOne(ctx context.Context, o *options, w workload, p peer, way, dir string
 			return f, fmt.Errorf("warming up: %w", err)
 		}
 	}
-	if f, err = w.run(ctx, b); err != nil || w.failsOver {
+	switch {
+	case !o.slow.NeedsMachine():
+		f, err = w.run(ctx, b)
+	case o.cluster:
+		f, err = b.runAndCountBytes(ctx, clusterNodes)
+	default:
+		f, err = b.runAndCountBytes(ctx, 1)
+	}
+	if err != nil || w.failsOver {
 		return f, err
 	}
 	return f, b.settled(ctx)

@@ -125,7 +125,7 @@ func sendSingly(ctx context.Context, b *run) (metrics, error) {
 func (b *run) sendEach(ctx context.Context, clients []ownClient, goroutines int, more func() bool) error {
 	bodies := b.bodies(1)
 	return together(make([]struct{}, goroutines), func(i int, _ struct{}) error {
-		for client := clients[i%len(clients)]; more(); i++ {
+		for client := clients[i%len(clients)]; more(); i += goroutines { // concurrent bodies must differ
 			if err := client.send(ctx, bodies[i%len(bodies)]); err != nil {
 				return err
 			}

@@ -14,6 +14,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/leasemq/leasemq/internal/bench/slow"
 )
 
 func TestMain(m *testing.M) {
@@ -37,8 +39,14 @@ func TestMistakesAreRefusedBeforeARun(t *testing.T) {
 		{options: options{svg: "no/such/a.svg"}, want: "no/such"},
 		{options: options{leases: true, peers: "redis"}, want: "redis"},
 		{options: options{leases: true}, given: []string{"rounds"}, want: "--rounds"},
+		{options: options{bodies: "json", codecs: "lz4,none"}, given: []string{"bodies", "codecs"}},
+		{options: options{bodies: "xml"}, want: "xml"},
+		{options: options{bodies: "json", codecs: "lz4,lz5"}, want: "lz5"},
+		{options: options{codecs: "lz4"}, given: []string{"codecs"}, want: "needs --bodies json"},
+		{options: options{gateway: true, slow: slow.Setting{DiskMBps: 125}}, want: "--gateway"},
+		{options: options{slow: slow.Setting{FlushDelay: time.Second}}, want: "--flush-delay"},
 	} {
-		c.output, c.batches = cmp.Or(c.output, "text"), cmp.Or(c.batches, "64")
+		c.output, c.batches, c.bodies = cmp.Or(c.output, "text"), cmp.Or(c.batches, "64"), cmp.Or(c.bodies, "random")
 		err := c.check(c.given, c.arguments)
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%+v: got %v", c, err)

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"text/tabwriter"
+
+	"github.com/leasemq/leasemq/internal/bench/slow"
 )
 
 // result holds all rounds of one workload with one peer and method.
@@ -22,6 +24,7 @@ type result struct {
 // report is everything that is printed.
 type report struct {
 	Machine  machine           `json:"machine"`
+	Slowness *slow.Measured    `json:"slowness,omitempty"`
 	Flags    map[string]string `json:"flags"`
 	Versions map[string]string `json:"versions"`
 	Skipped  map[string]string `json:"skipped,omitempty"`
@@ -107,6 +110,19 @@ func columns(w workload) []column {
 	return []column{sent}
 }
 
+// withByteColumns adds those columns of bytes that some of the rounds have a value for.
+func withByteColumns(cols []column, rounds ...metrics) []column {
+	for _, c := range []column{
+		{"on the disk per message", " B", func(f *metrics) float64 { return f.DiskBytes }, true, false},
+		{"on the wire per message", " B", func(f *metrics) float64 { return f.WireBytes }, true, false},
+	} {
+		if slices.ContainsFunc(rounds, func(f metrics) bool { return c.metric(&f) > 0 }) {
+			cols = append(cols, c)
+		}
+	}
+	return cols
+}
+
 // ratio formats how many times better leasemq's value is than the peer's.
 func (c *column) ratio(ours, theirs float64) string {
 	if c.less {
@@ -141,7 +157,13 @@ func bestWays(w workload, results []*result) map[string]*result {
 
 // rows returns the cells of a workload's table, starting with the header. Ratios compare the systems' best ways.
 func rows(w workload, results []*result, ours string) [][]string {
-	cols := columns(w)
+	var rounds []metrics
+	for _, r := range results {
+		if r.Work == w.id {
+			rounds = append(rounds, r.Rounds...)
+		}
+	}
+	cols := withByteColumns(columns(w), rounds...)
 	head := []string{"peer", "on the disk"}
 	for _, c := range cols {
 		head = append(head, c.title, "least - most", "leasemq is")
@@ -193,6 +215,9 @@ const stolenLine = "CPU time stolen by the host: %.1f%%\n"
 func (r *report) text(w io.Writer, markdown bool) {
 	m := r.Machine
 	fmt.Fprintf(w, "%s, %d cores, %s of memory; %s; %s; %s; commit %s\n", m.CPU, m.Cores, m.Memory, m.Kernel, m.Filesystem, m.Go, m.Commit)
+	if r.Slowness != nil {
+		fmt.Fprintln(w, r.Slowness)
+	}
 	fmt.Fprintf(w, stolenLine, r.Stolen)
 	for _, name := range sortedKeys(r.Versions) {
 		fmt.Fprintf(w, "%s: %s\n", name, r.Versions[name])

@@ -36,7 +36,7 @@ func (b *run) sendUntilWriteback(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if after, err := bytesWrittenBack(); err != nil || after-before >= sent*int64(b.w.size)/2 {
+		if after, err := bytesWrittenBack(); err != nil || after-before >= b.w.leastStoredBytes(sent)/2 {
 			return err
 		}
 	}

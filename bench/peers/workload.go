@@ -2,10 +2,8 @@ package main
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,9 +22,11 @@ type workload struct {
 	sentSingly   bool // the backlog is sent one message at a time (backlog.go)
 	onDisk       bool // the backlog is evicted from the page cache
 	size         int
-	keys         string // orderKeys, uniqueKeys or empty
-	batches      []int  // the batch sizes to try
-	rate         int    // messages per second, if the rate is fixed
+	events       [][]byte // the JSON bodies; nil for random ones
+	codecs       []string // those that Kafka tries; nil for random bodies
+	keys         string   // orderKeys, uniqueKeys or empty
+	batches      []int    // the batch sizes to try
+	rate         int      // messages per second, if the rate is fixed
 	flushed      bool
 	failsOver    bool // it needs a cluster
 	alone        bool // no peer runs it
@@ -51,6 +51,9 @@ type metrics struct {
 	Gateway float64 `json:"gateway_cpu_us,omitempty"`
 	// DiskRead is what the server read from the device, as a percentage of the size of the bodies.
 	DiskRead float64 `json:"disk_read_percent,omitempty"`
+	// Bytes per message, on a slow.Machine. Those on the disk are one node's.
+	DiskBytes float64 `json:"disk_bytes,omitempty"`
+	WireBytes float64 `json:"wire_bytes,omitempty"`
 }
 
 const (
@@ -122,18 +125,12 @@ type run struct {
 	sent, taken atomic.Int64 // all confirmed sends and acks, including the warm-up
 }
 
-// bodies returns a batch of incompressible bodies, which one connection sends repeatedly.
-func (b *run) bodies(seed uint64) [][]byte {
-	random := rand.New(rand.NewPCG(seed, 1))
-	memory := make([]byte, postBatch*b.w.size)
-	for at := 0; at < len(memory); at += 8 {
-		binary.LittleEndian.PutUint64(memory[at:], random.Uint64())
+// dataDir returns the directory in which the server stores the run's messages.
+func (b *run) dataDir() string {
+	if shared, ok := b.broker.(interface{ dataDir() string }); ok {
+		return shared.dataDir()
 	}
-	bodies := make([][]byte, postBatch)
-	for i := range bodies {
-		bodies[i] = memory[i*b.w.size : (i+1)*b.w.size]
-	}
-	return bodies
+	return b.dir
 }
 
 func (b *run) producers(ctx context.Context) (producers []producer, err error) {
@@ -192,14 +189,15 @@ func (b *run) send(ctx context.Context, producers []producer, more func() bool) 
 	var n atomic.Int64
 	began := time.Now()
 	err = together(producers, func(i int, p producer) error {
-		for bodies := b.bodies(uint64(i)); more(); {
+		bodies := b.bodies(uint64(i))
+		for next := 0; more(); next = (next + postBatch) % len(bodies) {
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
-			if err := p.post(bodies); err != nil {
+			if err := p.post(bodies[next : next+postBatch]); err != nil {
 				return err
 			}
-			n.Add(int64(len(bodies)))
+			n.Add(postBatch)
 		}
 		return p.flush()
 	})
@@ -516,7 +514,7 @@ func oneAtATime(ctx context.Context, b *run) (metrics, error) {
 	warm := time.Now().Add(b.seconds / 10)
 	n, end := int64(0), warm.Add(b.seconds)
 	for now := time.Now(); now.Before(end) && ctx.Err() == nil; {
-		if err := p.one(bodies[n%postBatch]); err != nil {
+		if err := p.one(bodies[n%int64(len(bodies))]); err != nil {
 			return metrics{}, err
 		}
 		answered := time.Now()
