@@ -21,6 +21,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/query"
 	"github.com/leasemq/leasemq/broker/internal/stats"
 	"github.com/leasemq/leasemq/internal/state"
+	"github.com/leasemq/leasemq/internal/state/sites"
 	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/system/background"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -159,12 +160,11 @@ func (e *Engine) WritesStalled() bool { return e.node.WritesStalled() }
 // Epoch returns the number of this start of the broker.
 func (e *Engine) Epoch() uint32 { return e.node.Epoch() }
 
-// Site returns the number of the site, and whether it has not moved.
-func (e *Engine) Site() (number uint32, serves bool) {
+// Site returns a copy of what the log says of this site and of others.
+func (e *Engine) Site() sites.Facts {
 	e.node.Lock()
 	defer e.node.Unlock()
-	f := e.node.State.Site()
-	return f.Number, f.Number != 0 && !f.HasMoved()
+	return e.node.State.Site()
 }
 
 // Log returns the engine's log, for reports.

@@ -121,7 +121,7 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 			return 9
 		}
 		return 5
-	case codec.TypeKeyRate:
+	case codec.TypeKeyRate, codec.TypeOtherSites:
 		return 15
 	case codec.TypeFilter, codec.TypeKeyLimit, codec.TypeGrantByKey:
 		return 5

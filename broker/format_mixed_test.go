@@ -39,6 +39,7 @@ func TestMixedDirectory(t *testing.T) {
 		r.writeTracebacks(prefix)
 		r.dial().makeBackup(true)
 		r.dial().ok(protocol.OpMove, 0, &protocol.MoveRequest{Cancel: true, Force: true}, nil) // numbers the site
+		r.writeEarlierSite(prefix + "main:7651")
 		r.writeLateRetry(prefix + "late")
 		r.writeRetriedDeadLetter(prefix + "revived")
 		r.writeLateWithoutDelivery(prefix + "missed")
@@ -69,7 +70,7 @@ func TestMixedDirectory(t *testing.T) {
 	wantAllRecordsOf(t, dir, 12)
 	wantAllOfVersion14(t, dir)
 	wantAllRecordsOf(t, dir, 15)
-	wantRows(t, dir, codec.RowSources, codec.RowKeyRate)
+	wantRows(t, dir, codec.RowSources, codec.RowKeyRate, codec.RowOtherSites)
 	wantChangedRecordsOfVersion10(t, dir)
 	wantRowsOfVersion9(t, dir)
 	if *newArchive != "" {
@@ -157,4 +158,10 @@ func checkMixed(t *testing.T, archive string, version uint32) {
 	if err := r.e.Check(); err != nil {
 		t.Error(err)
 	}
+}
+
+func (r *rig) writeEarlierSite(addr string) {
+	request := protocol.CompareSitesRequest{Earlier: []protocol.SiteAddress{{Addr: addr}}}
+	request.Proof = r.e.node.SiteProver().OfComparison(request)
+	r.dial().ok(protocol.OpCompareSites, 0, &request, new(protocol.CompareSitesAnswer))
 }

@@ -155,6 +155,7 @@ func TestRightsOfEveryRequest(t *testing.T) {
 		protocol.OpFollowLog:       {&protocol.FollowLogRequest{}, "follow *"},
 		protocol.OpReadLog:         {&protocol.ReadLogRequest{Length: 1}, "follow *"},
 		protocol.OpMove:            {&protocol.MoveRequest{Cancel: true}, "manage *"},
+		protocol.OpForgetSite:      {&protocol.ForgetSiteRequest{Addr: "main:7651"}, "manage *"},
 		protocol.OpReadBackup:      {&protocol.ReadBackupRequest{Length: 1}, "follow *"},
 		protocol.OpEndBackup:       {&protocol.EndBackupRequest{}, "follow *"},
 
@@ -168,6 +169,7 @@ func TestRightsOfEveryRequest(t *testing.T) {
 		protocol.OpDeleteSchedule: true, // its right depends on the schedule: see TestRightsOfSchedules
 		protocol.OpChangeSchedule: true,
 		protocol.OpRetireSite:     true, // it needs a proof: see TestOnlyANewerSiteWithTheSameKeyStopsABroker in package standby
+		protocol.OpCompareSites:   true,
 		protocol.OpShowShards:     true,
 		protocol.OpListSteps:      true, // it needs two rights: see TestAResultThatItsReaderMayNotSeeIsHiddenAndStopsTheParent
 		protocol.OpListTopics:     true, protocol.OpListTopicRules: true, protocol.OpListGroups: true, protocol.OpListStalled: true, protocol.OpListBacklog: true,

@@ -383,6 +383,8 @@ func (l *link) abandon(why error, c *call) (owned bool, err error) {
 		err = fmt.Errorf("leasemq: %s: %w (%w)", op, why, throttled)
 	case owned && down != nil:
 		err = fmt.Errorf("leasemq: %s: %w to %s (%w): %w", op, ErrNotConnected, l.addr, down, why)
+	case owned && errors.Is(setback, ErrDraining):
+		err = fmt.Errorf("leasemq: %s: %w (%v)", op, why, setback)
 	default:
 		err = fmt.Errorf("leasemq: %s: %w", op, why)
 	}

@@ -72,6 +72,7 @@ var documented = []struct {
 	{name: "FORGET, type 96", value: Forget{}},
 	{name: "ANSWERED, type 97", value: Answered{}},
 	{name: "SITE, type 120; row 120, SITE", value: Site{}},
+	{name: "OTHER_SITES, type 121; row 121, OTHER_SITES", value: OtherSites{}},
 	{name: "UNIQUE_RULE, type 125; row 125, UNIQUE_RULE", value: UniqueRule{}},
 	{name: "RESULT, type 110", value: Result{}},
 	{name: "TIMED_RESULT, type 111", value: TimedResult{}},

@@ -207,6 +207,9 @@ func vectors() []vector {
 		stateVector("SITE", &Site{
 			Number: 1, Successor: 2, Final: 3, Claim: 4, GraceEndMs: 5, Standbys: []SiteStandby{{6, 7, 8}}, Told: []uint64{6},
 		}),
+		stateVector("OTHER_SITES", &OtherSites{
+			StoppedAtMs: 1, StoppedBy: []byte("10.0.0.2"), Earlier: []SiteAddress{{true, []byte("main:7651"), []byte("mq")}},
+		}),
 		stateVector("UNIQUE_RULE", &UniqueRule{Topic: 1, Removed: true, Until: 2, ForMs: 3, Tag: []byte("mail")}),
 		stateVector("ATTEMPTS", &Attempts{
 			End: AttemptFailed, Print: 0x0102030405060708, Session: 0x1112131415161718, Consumer: []byte("host-3"), Error: []byte("no route"),

@@ -51,6 +51,8 @@ func NewStateRecord(t Type) StateRecord {
 		return new(Format)
 	case TypeSite:
 		return new(Site)
+	case TypeOtherSites:
+		return new(OtherSites)
 	case TypeShards:
 		return new(Shards)
 	case TypeBackup:

@@ -384,6 +384,56 @@ func (m *CommitOffsetRequest) Decode(b []byte) error {
 }
 
 // Append appends the encoded body to dst.
+func (m *CompareSitesAnswer) Append(dst []byte) []byte {
+	dst = appendU32(dst, m.Site)
+	dst = appendU32(dst, m.Successor)
+	dst = appendShort(dst, m.Proof)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *CompareSitesAnswer) Decode(b []byte) error {
+	r := reader{b: b, body: "COMPARE_SITES answer"}
+	m.Site = r.u32("site")
+	m.Successor = r.u32("successor")
+	r.text("proof", MaxFieldBytes, &m.Proof)
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
+func (m *CompareSitesRequest) Append(dst []byte) []byte {
+	dst = appendU32(dst, m.Site)
+	dst = appendText(dst, m.HeardAt)
+	dst = appendCount(dst, len(m.Earlier))
+	for i := range m.Earlier {
+		x := &m.Earlier[i]
+		dst = appendBool(dst, x.TLS)
+		dst = appendText(dst, x.Addr)
+		dst = appendText(dst, x.ServerName)
+	}
+	dst = appendShort(dst, m.Proof)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *CompareSitesRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "COMPARE_SITES request"}
+	m.Site = r.u32("site")
+	r.text("heard at", MaxFieldBytes, &m.HeardAt)
+	m.Earlier = resize(m.Earlier, r.count("earlier", 3, MaxEarlierSites))
+	for i := range m.Earlier {
+		r.entry("earlier", i)
+		x := &m.Earlier[i]
+		x.TLS = r.bool("tls")
+		r.text("addr", MaxFieldBytes, &x.Addr)
+		r.text("server name", MaxFieldBytes, &x.ServerName)
+	}
+	r.list = ""
+	r.text("proof", MaxFieldBytes, &m.Proof)
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
 func (m *CreateTopicRequest) Append(dst []byte) []byte {
 	dst = appendU16(dst, m.Queues)
 	dst = appendU32(dst, m.UniqueKeyMs)
@@ -967,6 +1017,19 @@ func (m *FollowLogRequest) Decode(b []byte) error {
 	m.LagMs = r.u64("lag ms")
 	m.Final = r.u64("final")
 	m.Number = r.u32("number")
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
+func (m *ForgetSiteRequest) Append(dst []byte) []byte {
+	dst = appendShort(dst, m.Addr)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *ForgetSiteRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "FORGET_SITE request"}
+	r.text("addr", MaxFieldBytes, &m.Addr)
 	return r.done()
 }
 

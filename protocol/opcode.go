@@ -118,6 +118,9 @@ const (
 	OpReadLog    Opcode = 0x53
 	OpRetireSite Opcode = 0x55
 
+	OpCompareSites Opcode = 0x4c
+	OpForgetSite   Opcode = 0x4d
+
 	OpNoteBroadcast Opcode = 0x54
 
 	OpShowShards Opcode = 0x59

@@ -149,6 +149,9 @@ var opcodeTable = [256]opcodeRow{
 	OpMove:       {name: "MOVE", traits: lookup, action: "broker move"},
 	OpReadLog:    {name: "READ_LOG", traits: repeatable | lookup | dataAnswer | aliasesFrame},
 
+	OpCompareSites: {name: "COMPARE_SITES", traits: repeatable | lookup},
+	OpForgetSite:   {name: "FORGET_SITE", traits: lookup, action: "broker forget-site"},
+
 	OpSessionEnded:    {name: "SESSION_ENDED"},
 	OpDrain:           {name: "DRAIN"},
 	OpCancelled:       {name: "CANCELLED", feature: FeatureCancel},

@@ -45,6 +45,7 @@ func bodies() []Body {
 		&ListActionsRequest{}, &ListActionsAnswer{},
 		&BeginBackupRequest{}, &BeginBackupAnswer{}, &ReadBackupRequest{}, &ReadBackupAnswer{}, &EndBackupRequest{},
 		&FollowLogRequest{}, &FollowLogAnswer{}, &MoveRequest{}, &RetireSiteRequest{}, &RetireSiteAnswer{}, &ReadLogRequest{}, &ReadLogAnswer{},
+		&CompareSitesRequest{}, &CompareSitesAnswer{}, &ForgetSiteRequest{},
 		&ProgressRequest{}, &PutTopicRequest{}, &ListTopicRulesAnswer{}, &PutUniqueRulesRequest{}, &ListUniqueRulesAnswer{},
 		&LoginRequest{}, &LoginAnswer{}, &PutUserRequest{}, &ListUsersAnswer{},
 	}

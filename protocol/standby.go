@@ -67,6 +67,44 @@ type RetireSiteAnswer struct {
 	Claim     uint64 // of the promotion that has completed the move, or 0
 }
 
+// MaxEarlierSites is how many addresses of earlier sites a broker remembers.
+const MaxEarlierSites = 64
+
+// SiteAddress says how to connect to one machine of a site.
+//
+//wire:layout TLS Addr:text ServerName:text
+type SiteAddress struct {
+	TLS        bool // is tried first
+	Addr       string
+	ServerName string // for TLS; empty for the host of Addr
+}
+
+// CompareSitesRequest tells a broker or a cluster the number of a site, and asks for its own. It needs no login.
+//
+//wire:layout "COMPARE_SITES request" Site HeardAt:text Earlier:max=MaxEarlierSites Proof
+type CompareSitesRequest struct {
+	Site    uint32        // HelloAnswer.Site of some site; the broker stops if its own is lower
+	HeardAt string        // the address that has answered with Site; empty if Site is the sender's own number
+	Earlier []SiteAddress // addresses of earlier sites, for the broker to remember
+	Proof   string        // an HMAC of the other fields, with the receipt key
+}
+
+// CompareSitesAnswer describes the site after the request.
+//
+//wire:layout "COMPARE_SITES answer" Site Successor Proof
+type CompareSitesAnswer struct {
+	Site      uint32 // as HelloAnswer.Site
+	Successor uint32 // the highest number that has stopped the site, or 0
+	Proof     string // an HMAC of the other fields, with the receipt key
+}
+
+// ForgetSiteRequest removes an address from those of the earlier sites.
+//
+//wire:layout "FORGET_SITE request" Addr
+type ForgetSiteRequest struct {
+	Addr string
+}
+
 // ReadLogRequest asks for bytes of a segment file, with which a standby repairs its copy.
 //
 //wire:layout "READ_LOG request" Position Length

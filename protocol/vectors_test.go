@@ -783,6 +783,12 @@ func vectors() []vector {
 		answer("MOVE", OpMove, nil),
 		request("RETIRE_SITE", OpRetireSite, &RetireSiteRequest{Final: 4096, Claim: 77, Proof: "0123456789abcdef0123456789abcdef"}),
 		answer("RETIRE_SITE", OpRetireSite, &RetireSiteAnswer{Site: 1_766_570_000, Successor: 1_766_570_001, Final: 4096, Claim: 77}),
+		request("COMPARE_SITES", OpCompareSites, &CompareSitesRequest{
+			Site: 1_766_570_001, HeardAt: "spare:7651", Earlier: []SiteAddress{{true, "main:7651", "mq"}}, Proof: "0123456789abcdef",
+		}),
+		answer("COMPARE_SITES", OpCompareSites, &CompareSitesAnswer{Site: 1_766_570_000, Successor: 1_766_570_001, Proof: "0123456789abcdef"}),
+		request("FORGET_SITE", OpForgetSite, &ForgetSiteRequest{Addr: "main:7651"}),
+		answer("FORGET_SITE", OpForgetSite, nil),
 		request("END_BACKUP", OpEndBackup, &EndBackupRequest{Backup: 7, Complete: true}),
 		answer("END_BACKUP", OpEndBackup, nil),
 		request("STATS", OpStats, nil),

@@ -242,6 +242,9 @@ func (a *app) restore(ctx context.Context, from, data string, newIdentity bool) 
 	if err != nil {
 		return fmt.Errorf("nothing was restored: %w", err)
 	}
+	if site := backup.ReadSite(ctx, data); site.HasMoved() && !newIdentity {
+		a.note("leasemq: warning: the restored broker will refuse changes, as its original did: %s", escaped(site.WhyStopped()))
+	}
 	return a.print(backupLineOf(m, m.Bytes(), began), func(w io.Writer) {
 		fmt.Fprintf(w, "restored the backup of %s to %s: %d files, %s\n", shownMoment(m.Time), data, len(m.Files), shownBytes(m.Bytes()))
 		fmt.Fprintf(w, "to start: leasemq broker --data %s\n", data)

@@ -44,7 +44,7 @@ LEASEMQ_LOG_LEVEL; see 'leasemq config --help'. SIGHUP reloads the file.`,
 	})
 	defineBrokerFlags(c.Flags(), new(server.Config))
 	configFlag(c.Flags())
-	c.AddCommand(a.brokerDrain(), a.brokerMove())
+	c.AddCommand(a.brokerDrain(), a.brokerMove(), a.brokerForgetSite())
 	return c
 }
 

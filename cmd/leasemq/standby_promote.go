@@ -36,9 +36,10 @@ func (a *app) standbyPromote() *cobra.Command {
 		Long: `Turns the directory of a stopped standby into the data directory of a single broker, and says what
 may have been lost or is damaged. The directory cannot follow its source again.
 
-Unless the source has moved with 'leasemq broker move', the command refuses while a broker answers
-at the addresses that the standby has followed, or at the flag --addr. It asks for confirmation, and
-needs --yes if there is no terminal.
+Unless the source has moved with 'leasemq broker move', the command refuses while it serves at an
+address that the standby has followed, at the flag --addr, or at the address of an earlier site. It
+asks for confirmation, and needs --yes if there is no terminal. The broker's first start repeats the
+check, and undoes the promotion if the source serves.
 
 The new broker keeps telling those addresses that it has replaced the source. If the old site returns,
 it refuses all changes as soon as it can be reached. Clients that have used the new site avoid it.
@@ -98,16 +99,23 @@ func (a *app) promote(ctx context.Context, dir string, yes bool, how standby.Pro
 	moved, complete := s.Final != 0 && s.Moved, false
 	advice := "Stop the source first, or both sites will deliver the same jobs. " +
 		"For a drill, promote a copy of the directory with --new-identity"
+	site, err := s.Site(ctx)
+	if err != nil {
+		return err
+	}
 	var goneSince time.Time
 	checkSourceIsGone := func() (err error) {
-		switch goneSince = time.Now(); {
-		case how.NewIdentity:
+		if goneSince = time.Now(); how.NewIdentity {
 			return nil
-		case moved:
-			complete, err = a.checkStillMoved(ctx, s, via)
-			return err
 		}
-		return a.checkNoLeader(ctx, advice)
+		elsewhere := make(chan error, 1)
+		go func() { elsewhere <- s.CheckSitesUnused(ctx, a.dialTCP, how.Source, site) }()
+		if moved {
+			complete, err = a.checkStillMoved(ctx, s, via)
+		} else {
+			err = a.checkNoLeader(ctx, advice)
+		}
+		return cmp.Or(err, <-elsewhere)
 	}
 	// Clients have no broker meanwhile, so the examination overlaps the check, and the wait that Promote counts from
 	// it.
@@ -162,9 +170,6 @@ func (a *app) promote(ctx context.Context, dir string, yes bool, how standby.Pro
 	})
 }
 
-// stillMovedWait bounds a question to a source that has moved, and may therefore be stopped. It allows for an election.
-const stillMovedWait = 3 * time.Second
-
 func (a *app) routeToSource() (standby.Route, error) {
 	secured, err := a.tls()
 	return standby.Route{Dial: a.dialTCP, TLS: secured}, err
@@ -189,7 +194,7 @@ func (a *app) oldSite(followed string, via standby.Route) standby.OldSite {
 }
 
 func (a *app) confirmMove(ctx context.Context, s *standby.Stopped, via standby.Route, claim bool) error {
-	asking, cancel := context.WithTimeout(ctx, stillMovedWait)
+	asking, cancel := context.WithTimeout(ctx, standby.AnswerWait)
 	defer cancel()
 	return s.ConfirmMove(asking, via, strings.Split(string(a.addr), ","), claim)
 }
@@ -222,6 +227,8 @@ func lostByPromotion(m standby.Mark, found *standby.Examination, complete bool) 
 	text := "The copy has everything that the source had stored by " + at + ".\n" +
 		"What the source confirmed later may be lost: messages may be missing, and acked jobs may run again."
 	switch {
+	case m.CompleteAt.IsZero():
+		text = "The time up to which the copy has everything is unknown. Messages may be missing, and acked jobs may run again."
 	case len(found.Faults) > 0:
 		text = "Apart from the damage, t" + text[1:]
 	case complete:

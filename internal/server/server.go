@@ -22,6 +22,7 @@ import (
 	"github.com/leasemq/leasemq/internal/admin/backup"
 	"github.com/leasemq/leasemq/internal/cluster"
 	"github.com/leasemq/leasemq/internal/cluster/standby"
+	"github.com/leasemq/leasemq/internal/state/sites"
 	"github.com/leasemq/leasemq/internal/storage/quorum"
 	"github.com/leasemq/leasemq/internal/system/durable"
 	"github.com/leasemq/leasemq/internal/system/fileowner"
@@ -36,7 +37,7 @@ import (
 type Process struct {
 	Log     *Log
 	Version string
-	// Dial connects to another broker. A promoted standby uses it to retire the site that it has replaced.
+	// Dial connects to another broker. A promoted standby uses it to reach its earlier sites.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 
 	// Reload is called for each value from Hangups, once the server listens. It reads the settings again, and passes
@@ -70,6 +71,11 @@ func Run(ctx context.Context, f *Config, p Process) error {
 		return ConfigError{err}
 	}
 	if err := f.checkReach(ctx); err != nil {
+		return err
+	}
+	if err := standby.CheckFirstStart(ctx, f.Data, p.Dial); errors.Is(err, standby.ErrSiteInUse) {
+		return ConfigError{err}
+	} else if err != nil {
 		return err
 	}
 	certificates, err := f.openCertificates(logger)
@@ -131,7 +137,7 @@ func Run(ctx context.Context, f *Config, p Process) error {
 	options.Internal.Verify = p.Verify
 	options.LocalWithoutUsers = !f.admitsAnyone()
 	r := &running{Process: p, started: f, certificates: certificates, http: http}
-	defer p.retireOldSite(ctx, f.Data, own, logger)()
+	defer p.retireEarlierSites(ctx, f.Data, own, logger)()
 	if f.Cluster.enabled() {
 		node.Broker = options
 		err = r.runNode(ctx, node, own, page)
@@ -213,15 +219,19 @@ func (e watchedEngine) Close() error {
 	return e.Engine.Close()
 }
 
-// retireOldSite tells the former source of a promoted directory that it has been replaced, until stop is called.
-func (p *Process) retireOldSite(ctx context.Context, dir string, own *ownClient, logger *slog.Logger) (stop func()) {
-	r := standby.Retirer{Dir: dir, Logger: logger, Dial: p.Dial, Site: func() (number uint32, serves bool) {
-		own.ask(func(e *broker.Engine) bool {
-			number, serves = e.Site()
-			return serves
-		})
-		return number, serves
-	}}
+// retireEarlierSites runs the standby.Retirer of a data directory, until stop is called.
+func (p *Process) retireEarlierSites(ctx context.Context, dir string, own *ownClient, logger *slog.Logger) (stop func()) {
+	r := standby.Retirer{
+		Dir: dir, Logger: logger, Dial: p.Dial,
+		DialOwn: func(ctx context.Context) (net.Conn, error) { return own.open(ctx, "") },
+		Site: func() (f sites.Facts, isOpen bool) {
+			isOpen = own.ask(func(e *broker.Engine) bool {
+				f = e.Site()
+				return true
+			})
+			return f, isOpen
+		},
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	var telling sync.WaitGroup
 	telling.Go(func() { r.Run(ctx) })

@@ -21,6 +21,9 @@ func (st *State) Hash() Hash {
 	if st.site != nil {
 		h[5] ^= xxhash.Sum64(st.site.Append(nil))
 	}
+	if st.otherSites != nil {
+		h[5] ^= xxhash.Sum64(st.otherSites.Append(nil))
+	}
 	if s := st.Shards(); s != nil {
 		h[5] ^= xxhash.Sum64(s.row())
 	}

@@ -35,6 +35,8 @@ type View struct {
 	steps     *steptable.View
 	former    *formerTopics
 	sources   *Sources
+
+	otherSites *codec.OtherSites
 }
 
 // Freeze returns a view of the state, which is valid until Thaw. It copies only page tables; a page is copied when the
@@ -46,7 +48,7 @@ func (st *State) Freeze() *View {
 		NextSub: v.leases.NextSub, LastSession: v.sessions.LastSession,
 	}
 	v.format.Version, v.clocks, v.users = st.Format(), st.Clocks, st.Users.Rules()
-	v.assigned, v.backup, v.site = st.Assigned.Freeze(), st.Backup, st.site
+	v.assigned, v.backup, v.site, v.otherSites = st.Assigned.Freeze(), st.Backup, st.site, st.otherSites
 	v.shards, v.sources = st.Shards(), st.Sources.copy()
 	v.schedules, v.steps, v.former = st.Schedules.Copy(), st.Steps.Freeze(), st.former.copy()
 	return v
@@ -84,6 +86,11 @@ func (v *View) Rows(emit Emit) error {
 	}
 	if v.site != nil {
 		if err := emit(codec.RowSite, v.site.Append(nil)); err != nil {
+			return err
+		}
+	}
+	if v.otherSites != nil {
+		if err := emit(codec.RowOtherSites, v.otherSites.Append(nil)); err != nil {
 			return err
 		}
 	}
@@ -176,6 +183,13 @@ func (l *Loader) loadRow(kind codec.RowKind, b []byte) error {
 	case codec.RowSite:
 		l.st.site = new(codec.Site)
 		return l.st.site.Decode(b)
+	case codec.RowOtherSites:
+		var r codec.OtherSites
+		if err := r.Decode(b); err != nil {
+			return err
+		}
+		l.st.setOtherSites(&r)
+		return nil
 	case codec.RowBackup:
 		return l.st.Backup.Decode(b)
 	case codec.RowShards:

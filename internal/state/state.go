@@ -63,6 +63,8 @@ type State struct {
 	Backup  codec.Backup     // the newest BACKUP record, or zero
 	site    *codec.Site      // the newest SITE record, or nil; it is replaced, never changed
 
+	otherSites *codec.OtherSites // like site
+
 	// Delivered, if not nil, is called for each run of delayed messages to which a FIRE record assigns offsets.
 	Delivered func(h *codec.Header, run *codec.FireRun, entries []codec.FireEntry) error
 
@@ -164,6 +166,8 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 		return st.setFormat(r)
 	case *codec.Site:
 		st.setSite(r)
+	case *codec.OtherSites:
+		st.setOtherSites(r)
 	case *codec.Backup:
 		st.Backup = *r
 	case *codec.Shards:

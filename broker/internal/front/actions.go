@@ -101,6 +101,8 @@ func describeAction(x *actionlog.Entry, code protocol.Opcode, asked any) {
 		} else if r.Cancel {
 			x.Details = "--cancel"
 		}
+	case *protocol.ForgetSiteRequest:
+		x.Details = r.Addr
 	case *protocol.SetShardsRequest:
 		if x.Details = strings.Join(r.Names, ","); r.Force {
 			x.Details += " --force"

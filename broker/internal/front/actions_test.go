@@ -41,8 +41,8 @@ func TestEveryRequestIsAnActionOrNot(t *testing.T) {
 	}
 	fr := openLoop(t).front
 	for _, code := range protocol.Opcodes() {
-		// A promoted site repeats RETIRE_SITE without a login, so it must not be able to fill the action log.
-		if _, err := fr.handler(code); err != nil || code == protocol.OpRetireSite {
+		// Another site repeats its requests without a login, so it must not be able to fill the action log.
+		if _, err := fr.handler(code); err != nil || hasProof(code) {
 			continue
 		}
 		if other := slices.Contains(reads, code) || slices.Contains(own, code); (code.Action() != "") == other {

@@ -2,7 +2,7 @@ package front
 
 import (
 	"github.com/leasemq/leasemq/broker/internal/leader"
-	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/internal/state/sites"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -11,10 +11,12 @@ import (
 func (fr *Front) refuseAfterHandOver(o *leader.Request) {
 	switch code := o.Code; {
 	case code == protocol.OpChangeCluster, code == protocol.OpBeginBackup:
-	case code == protocol.OpHeartbeat && fr.PromisesGrace.Load():
-		o.Refused(node.ErrMovedWithGrace)
 	case code.Writes(), code.UsesSessionCredit():
-		o.Refused(node.ErrHandedOver)
+		why, graceMs := fr.HandOver.Load(), uint64(0)
+		if code == protocol.OpHeartbeat && why.PromisesGrace {
+			graceMs = uint64(sites.Grace.Milliseconds())
+		}
+		o.Refuse(protocol.Draining, graceMs, why.Text)
 	}
 }
 
@@ -43,8 +45,14 @@ func (fr *Front) DismissRefused() {
 }
 
 // dismiss does not use the status DRAINING, which clients take as proof that no other worker can get their jobs.
+// A client may report the end of its connection in place of the refusal, so the text is the same.
 func (c *conn) dismiss() {
-	if !c.closed {
-		c.peer.Fail(protocol.Timeout, "the broker is part of a planned move: connect again")
+	if c.closed {
+		return
 	}
+	text := "the broker accepts changes again: connect again"
+	if fr := c.loop.front; fr.HandedOver.Load() {
+		text = fr.HandOver.Load().Text
+	}
+	c.peer.Fail(protocol.Timeout, text)
 }

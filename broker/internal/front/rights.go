@@ -44,9 +44,14 @@ func sessionNamedBy(code protocol.Opcode, body []byte) uint64 {
 	return 0
 }
 
+// hasProof reports whether a request comes from another site, so that its handler checks a proof in place of a login.
+func hasProof(code protocol.Opcode) bool {
+	return code == protocol.OpRetireSite || code == protocol.OpCompareSites
+}
+
 // admit checks the log-in and the ownership of the session, before the request has any effect.
 func (l *Loop) admit(c *conn, code protocol.Opcode, session uint64) (*access.User, protocol.Status, string) {
-	if code == protocol.OpRetireSite { // its handler checks a proof instead
+	if hasProof(code) {
 		return nil, protocol.OK, ""
 	}
 	u, status, message := l.front.authenticate(&c.identity)
@@ -240,6 +245,7 @@ func rights() map[protocol.Opcode]func(*leader.Request) request.Right {
 
 		protocol.OpPrepareStop: manageAll,
 		protocol.OpMove:        manageAll,
+		protocol.OpForgetSite:  manageAll,
 
 		protocol.OpBeginBackup: follow,
 		protocol.OpReadBackup:  follow,

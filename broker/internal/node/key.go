@@ -16,7 +16,6 @@ import (
 	"github.com/leasemq/leasemq/internal/system/durable"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/mmaplog"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 // KeyFile names the file that holds the secret that signs receipts, followed by its CRC-32C. Every backup includes it,
@@ -59,8 +58,8 @@ func loadKey(dir string, logEmpty bool, q quorum.Quorum) ([]byte, error) {
 // key, which all nodes and all backups of a cluster share. It needs no lock.
 func (nd *Node) Identity() string { return sites.Identity(nd.secret) }
 
-// SiteProof returns the proof that r must have. It needs no lock.
-func (nd *Node) SiteProof(r protocol.RetireSiteRequest) string { return sites.Proof(nd.secret, r) }
+// SiteProver returns what makes the proofs between sites. It needs no lock.
+func (nd *Node) SiteProver() sites.Prover { return nd.secret }
 
 // KeyFileBytes returns the contents that KeyFile should have.
 func (nd *Node) KeyFileBytes() []byte { return keyFileBytes(nd.secret) }

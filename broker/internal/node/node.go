@@ -30,7 +30,6 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/internal/state"
-	"github.com/leasemq/leasemq/internal/state/sites"
 	"github.com/leasemq/leasemq/internal/storage/actionlog"
 	"github.com/leasemq/leasemq/internal/storage/diskwatch"
 	"github.com/leasemq/leasemq/internal/storage/journal"
@@ -47,15 +46,11 @@ var ErrStoreFailed = errors.New("broker: store failed")
 // ErrStopping refuses new work during a graceful shutdown.
 var ErrStopping error = &protocol.RequestError{Status: protocol.Draining, Message: "the broker is stopping"}
 
-// ErrHandedOver refuses changes during a planned move to a standby.
-var ErrHandedOver error = &protocol.RequestError{Status: protocol.Draining, Message: handedOverText}
-
-// ErrMovedWithGrace is ErrHandedOver with a promise: whichever site serves next adds sites.Grace to the sessions' timeouts.
-var ErrMovedWithGrace error = &protocol.RequestError{
-	Status: protocol.Draining, Detail: uint64(sites.Grace.Milliseconds()), Message: handedOverText,
+// HandOver describes the refusal of changes while Node.HandedOver is set.
+type HandOver struct {
+	Text          string // for the client's user
+	PromisesGrace bool   // whichever site serves next adds sites.Grace to the sessions' timeouts
 }
-
-const handedOverText = "the broker has handed over to its standby, and accepts no changes"
 
 // Reader is the part of a node that queries use. Nothing that can append a record is reachable from it.
 type Reader struct {
@@ -145,10 +140,11 @@ type Node struct {
 
 	ShuttingDown    atomic.Bool   // a graceful shutdown has begun
 	HandedOver      atomic.Bool   // a standby is about to take over, so clients may change nothing and should look for the new site
-	PromisesGrace   atomic.Bool   // changes are refused with ErrMovedWithGrace
 	HasStandbyUntil atomic.Int64  // time on the monotonic clock at which the last standby is forgotten
 	Site            atomic.Uint32 // protocol.HelloAnswer.Site
 	DeferredWrites  atomic.Int64  // requests that workers have yet to finish, and that may append
+
+	HandOver atomic.Pointer[HandOver] // is set before HandedOver
 
 	indexReads diskwatch.Watch
 	watching   sync.WaitGroup // see watchReads and watchCommits

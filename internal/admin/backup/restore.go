@@ -165,7 +165,7 @@ func restore(ctx context.Context, data string, tell func(Progress), options []Re
 	}
 	origin := sites.Restored
 	if err == nil && slices.Contains(options, NewIdentity) {
-		origin = sites.Promoted // as for a drill, the original's move does not bind another cluster
+		origin = sites.NewIdentity // as for a drill, the original's move does not bind another cluster
 		err = ReplaceKey(filepath.Join(data, restoringName))
 	}
 	if err != nil {

@@ -432,6 +432,11 @@ func (d *describer) others(l *Line, rec codec.StateRecord) {
 		d.schedule(l, &t, r)
 	case *codec.Site:
 		fmt.Fprintf(&t, "number %d, successor %d, final position %d, %d standbys", r.Number, r.Successor, r.Final, len(r.Standbys))
+	case *codec.OtherSites:
+		fmt.Fprintf(&t, "stopped by %q, %d earlier addresses", r.StoppedBy, len(r.Earlier))
+		for _, x := range r.Earlier {
+			fmt.Fprintf(&t, " %q", x.Addr)
+		}
 	case *codec.Backup:
 		fmt.Fprintf(&t, "completed at %s", time.UnixMilli(int64(r.AtMs)).UTC().Format(time.RFC3339))
 	case *codec.Shards:

@@ -21,6 +21,7 @@ func newRows() map[codec.RowKind]row {
 		codec.RowState:           new(codec.StateRow),
 		codec.RowFormat:          new(codec.Format),
 		codec.RowSite:            new(codec.Site),
+		codec.RowOtherSites:      new(codec.OtherSites),
 		codec.RowShards:          new(codec.Shards),
 		codec.RowBackup:          new(codec.Backup),
 		codec.RowWallClock:       new(codec.WallClock),

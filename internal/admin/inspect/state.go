@@ -11,7 +11,8 @@ import (
 
 var typeNames = map[codec.Type]string{
 	codec.TypeEpoch: "EPOCH", codec.TypeSegmentEnd: "SEGMENT_END", codec.TypeCleanStop: "CLEAN_STOP", codec.TypeClock: "CLOCK",
-	codec.TypeEntry: "ENTRY", codec.TypeMembers: "MEMBERS", codec.TypeFormat: "FORMAT", codec.TypeBackup: "BACKUP", codec.TypeSite: "SITE",
+	codec.TypeEntry: "ENTRY", codec.TypeMembers: "MEMBERS", codec.TypeFormat: "FORMAT", codec.TypeBackup: "BACKUP",
+	codec.TypeSite: "SITE", codec.TypeOtherSites: "OTHER_SITES",
 	codec.TypeMessage: "MESSAGE", codec.TypeCopy: "COPY", codec.TypeDelayed: "DELAYED", codec.TypeFire: "FIRE", codec.TypeRecall: "RECALL",
 	codec.TypeTopic: "TOPIC", codec.TypeGroup: "GROUP", codec.TypeSubscribe: "SUBSCRIBE", codec.TypeRetain: "RETAIN", codec.TypeKeep: "KEEP", codec.TypeReset: "RESET", codec.TypeFilter: "FILTER",
 	codec.TypeGrant: "GRANT", codec.TypeSettle: "SETTLE", codec.TypeChange: "CHANGE", codec.TypeExpire: "EXPIRE",

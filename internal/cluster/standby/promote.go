@@ -3,14 +3,12 @@ package standby
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"math/rand/v2"
 	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -111,8 +109,15 @@ func (s *Stopped) ConfirmMove(ctx context.Context, via Route, addrs []string, cl
 	answers := make(chan *protocol.RetireSiteAnswer, len(addrs))
 	for _, addr := range addrs {
 		asking.Go(func() {
-			a, _ := via.retireSite(ctx, s.dir, addr, r) // no failure proves anything
-			answers <- a
+			var answer *protocol.RetireSiteAnswer
+			_ = via.call(ctx, s.dir, addr, func(c siteConn) error { // no failure proves anything
+				a, err := c.retire(r)
+				if err == nil {
+					answer = &a
+				}
+				return err
+			})
+			answers <- answer
 		})
 	}
 	for range addrs {
@@ -145,14 +150,18 @@ func (s *Stopped) Promote(ctx context.Context, goneSince time.Time, p Promotion)
 	if err := backup.PlaceSeed(s.dir); err != nil {
 		return err
 	}
+	old, origin := p.Source, sites.PromotedIn(uint32(journal.EpochAt(time.Now())))
+	old.Standby = &s.Mark
 	if p.NewIdentity {
+		old, origin = OldSite{}, sites.NewIdentity
 		if err := backup.ReplaceKey(s.dir); err != nil {
 			return err
 		}
-	} else if err := s.writeOldSite(p.Source); err != nil {
+	}
+	if err := old.write(s.dir); err != nil {
 		return err
 	}
-	cutFile, origin := journal.CutFile(s.dir), sites.PromotedIn(uint32(journal.EpochAt(time.Now())))
+	cutFile := journal.CutFile(s.dir)
 	if err := errors.Join(durable.WriteFile(cutFile, []byte(origin)), fileowner.Inherit(cutFile)); err != nil {
 		return err
 	}
@@ -160,13 +169,4 @@ func (s *Stopped) Promote(ctx context.Context, goneSince time.Time, p Promotion)
 		return err
 	}
 	return durable.SyncDir(s.dir)
-}
-
-func (s *Stopped) writeOldSite(old OldSite) error {
-	b, err := json.Marshal(old)
-	if err != nil {
-		return err
-	}
-	path := filepath.Join(s.dir, oldSiteFile)
-	return errors.Join(durable.WriteFile(path, append(b, '\n')), fileowner.Inherit(path))
 }

@@ -2,111 +2,155 @@ package standby
 
 import (
 	"context"
-	"crypto/tls"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
-	"io/fs"
 	"log/slog"
 	"net"
-	"os"
-	"path/filepath"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/leasemq/leasemq/internal/state/sites"
-	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// A promoted broker keeps telling the addresses of its source that it has replaced that site, which then refuses all
-// changes. It never stops doing so, because the old site can return from a backup at any time.
+// A site that serves keeps comparing its number with whatever answers at the addresses of its earlier sites, and the lower
+// of the two stops. It never ends that, because an earlier site can return from a backup at any time.
 
 const (
-	// oldSiteFile names the file, relative to a data directory, that holds an OldSite.
-	oldSiteFile = "old-site.json"
 	// tellTimeout bounds one attempt, so that a link that heals is soon used.
 	tellTimeout = 2 * time.Second
 	// absentPause follows an attempt that has reached nothing, and presentPause any other.
 	absentPause, presentPause = 250 * time.Millisecond, 2 * time.Second
-	// maxAnswerBytes bounds what is read from an address, which may lead to any server.
-	maxAnswerBytes = 4096
+	// openPause is short, because a site that was given up serves from its start until its first comparison.
+	openPause = 20 * time.Millisecond
 )
 
-// OldSite says how a promoted broker reaches its former source.
-type OldSite struct {
-	Addrs      []string `json:"addrs"`
-	TLS        bool     `json:"tls,omitempty"` // is tried first
-	ServerName string   `json:"server_name,omitempty"`
-	// Cert and CertKey are the files of the standby's client certificate, if it has one.
-	Cert    string `json:"cert,omitempty"`
-	CertKey string `json:"cert_key,omitempty"`
-}
-
-// Dialer opens a TCP connection.
-type Dialer = func(ctx context.Context, addr string) (net.Conn, error)
-
-// Retirer tells the old site of a data directory that it has been replaced.
+// Retirer compares the site of a data directory with its earlier sites. Every node of a cluster runs one, because only one
+// node may have the client certificate, or the addresses that the log's format cannot store yet.
 type Retirer struct {
 	Dir    string
 	Logger *slog.Logger
 	Dial   Dialer
-	// Site returns the number of this site, or false while the broker is not open or has itself moved.
-	Site func() (number uint32, serves bool)
+	// DialOwn connects to the broker on Dir, or to the leader of its cluster.
+	DialOwn func(context.Context) (net.Conn, error)
+	// Site returns the facts of this site, or false while the broker is not open.
+	Site func() (f sites.Facts, isOpen bool)
 }
 
-// Run returns when ctx has ended, or at once if the directory has never been promoted.
+// retiring is a Retirer that runs.
+type retiring struct {
+	Retirer
+	caller
+	isImported atomic.Bool // the log has the addresses of caller.old
+}
+
+// Run returns when ctx has ended.
 func (r Retirer) Run(ctx context.Context) {
-	var old OldSite
-	b, err := os.ReadFile(filepath.Join(r.Dir, oldSiteFile))
-	if err == nil {
-		err = json.Unmarshal(b, &old)
-	}
-	if errors.Is(err, fs.ErrNotExist) {
-		return
-	} else if err != nil {
+	old, err := readOldSite(r.Dir)
+	if err != nil {
 		r.Logger.Error("cannot read the addresses of the old site, so nothing stops it if it returns", "file", oldSiteFile, "error", err)
-		return
 	}
+	x := &retiring{Retirer: r, caller: caller{r.Dir, r.Dial, old}}
+	x.isImported.Store(len(old.Addrs) == 0)
 	var telling sync.WaitGroup
-	for _, addr := range old.Addrs {
-		telling.Go(func() { r.keepTelling(ctx, old, addr) })
-	}
-	telling.Wait()
-}
-
-func (r Retirer) keepTelling(ctx context.Context, old OldSite, addr string) {
-	var logged outcome
+	defer telling.Wait()
+	var told sync.Map // the addresses that have a goroutine
 	for pause := time.Duration(0); sleep(ctx, pause) == nil; {
-		pause = absentPause
-		number, serves := r.Site()
-		if !serves {
+		f, isOpen := x.facts()
+		if !isOpen {
+			pause = openPause
 			continue
 		}
-		a, err := r.tell(ctx, old, addr, number)
-		if classify(a, number, err) == unintelligible { // the promotion may have lacked the standby's settings
-			old.TLS = !old.TLS
-			other, otherErr := r.tell(ctx, old, addr, number)
-			if result := classify(other, number, otherErr); result == unintelligible || result == absent {
-				old.TLS = !old.TLS
-			} else {
-				a, err = other, otherErr
+		for _, to := range f.Earlier {
+			if _, isTold := told.LoadOrStore(to, true); !isTold {
+				telling.Go(func() {
+					defer told.Delete(to)
+					x.keepTelling(ctx, to)
+				})
 			}
 		}
-		result := classify(a, number, err)
-		if result == absent {
+		if pause = presentPause; !x.isImported.Load() && !x.importAddresses(ctx) {
+			pause = absentPause
+		}
+	}
+}
+
+// facts is Site, with the addresses that the log does not have yet.
+func (x *retiring) facts() (f sites.Facts, isOpen bool) {
+	isImported := x.isImported.Load() // before the facts are read, so that those include the import
+	if f, isOpen = x.Site(); !isImported {
+		f.AddEarlier(x.old.addresses())
+	}
+	return f, isOpen
+}
+
+// importAddresses moves the addresses from the file into the log. It reports whether the leader has answered.
+func (x *retiring) importAddresses(ctx context.Context) (isAnswered bool) {
+	var f sites.Facts
+	f.AddEarlier(x.old.addresses())
+	a, err := x.tellOwn(ctx, protocol.CompareSitesRequest{Earlier: f.Earlier})
+	if err != nil || !a.isProven { // the cluster has no leader, or has a node of 0.11
+		return err == nil || errors.Is(err, errCannotRetire)
+	}
+	x.isImported.Store(true)
+	if err := (OldSite{Cert: x.old.Cert, CertKey: x.old.CertKey}).write(x.Dir); err != nil {
+		x.Logger.Warn("cannot remove the old site's addresses from their file, so the next start stores them again", "error", err)
+	}
+	x.Logger.Info("the log now has the addresses of the old site", "addrs", x.old.Addrs)
+	return true
+}
+
+// tellOwn sends a request to the leader of this site.
+func (x *retiring) tellOwn(ctx context.Context, r protocol.CompareSitesRequest) (a comparison, err error) {
+	ctx, cancel := context.WithTimeout(ctx, tellTimeout)
+	defer cancel()
+	own := Route{Dial: func(ctx context.Context, _ string) (net.Conn, error) { return x.DialOwn(ctx) }}
+	err = own.call(ctx, x.Dir, "", func(c siteConn) (err error) {
+		a, err = c.compare(r)
+		return err
+	})
+	return a, err
+}
+
+// keepTelling returns when ctx has ended, or the address has been forgotten.
+func (x *retiring) keepTelling(ctx context.Context, listed protocol.SiteAddress) {
+	to, logged := listed, absent
+	for pause := time.Duration(0); sleep(ctx, pause) == nil; {
+		pause = absentPause
+		f, isOpen := x.facts()
+		if isOpen && !slices.Contains(f.Earlier, listed) {
+			return
+		} else if !isOpen || f.Number == 0 || f.HasMoved() {
 			continue
 		}
-		if !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) { // as from a proxy whose broker is down
+		a, err := x.tell(ctx, &to, f.Number)
+		result := classify(a, f.Number, err)
+		switch {
+		case result == absent:
+			continue
+		case result == newer: // the leader logs that. If it was not reached, this site still serves, and asks again.
+			_, _ = x.tellOwn(ctx, protocol.CompareSitesRequest{Site: a.highest, HeardAt: to.Addr})
+		case !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET): // as from a proxy whose broker is down
 			pause = presentPause
 		}
 		if result != logged {
 			logged = result
-			r.log(result, addr, err)
+			x.log(result, to.Addr, err)
 		}
 	}
+}
+
+func (x *retiring) tell(ctx context.Context, to *protocol.SiteAddress, number uint32) (a comparison, err error) {
+	ctx, cancel := context.WithTimeout(ctx, tellTimeout)
+	defer cancel()
+	err = x.call(ctx, to, func(c siteConn) (err error) {
+		a, err = c.compare(protocol.CompareSitesRequest{Site: number})
+		return err
+	})
+	return a, err
 }
 
 // outcome is the result of one attempt to tell an address.
@@ -118,23 +162,29 @@ const (
 	foreign                       // a broker of another cluster
 	refusing                      // a broker of this cluster that cannot be told, because its version is too old
 	retired
-	notOlder // this site itself, or one that has replaced it
+	same         // this site itself, as after a move back
+	newer        // a site that is newer than this one, or knows of one
+	claimedNewer // the same without a valid proof
 )
 
-func classify(a *protocol.RetireSiteAnswer, number uint32, err error) outcome {
+func classify(a comparison, number uint32, err error) outcome {
 	switch {
-	case err == nil && a.Site < number:
-		return retired
-	case err == nil:
-		return notOlder
 	case errors.Is(err, errForeign):
 		return foreign
 	case errors.Is(err, errCannotRetire):
 		return refusing
 	case errors.Is(err, errAbsent):
 		return absent
+	case err != nil:
+		return unintelligible
+	case a.highest > number && a.isProven:
+		return newer
+	case a.highest > number:
+		return claimedNewer
+	case a.stopped:
+		return retired
 	}
-	return unintelligible
+	return same
 }
 
 func (r Retirer) log(result outcome, addr string, err error) {
@@ -143,110 +193,13 @@ func (r Retirer) log(result outcome, addr string, err error) {
 		r.Logger.Info("the old site knows that it has been replaced, and refuses all changes", "addr", addr)
 	case refusing:
 		r.Logger.Error("the old site is running, and cannot be told that it has been replaced: stop it", "addr", addr, "error", err)
-	case notOlder:
-		r.Logger.Warn("the old site's address leads to this site or to a newer one: if it is a newer one, stop this broker", "addr", addr)
+	case same:
+		r.Logger.Info("the old site's address leads to this site, or to a restored backup of it", "addr", addr)
+	case claimedNewer:
+		r.Logger.Warn("the old site's address claims without a proof that a newer site exists: if that is true, stop this broker", "addr", addr)
 	case foreign:
 		r.Logger.Info("the old site's address leads to another cluster, which is left alone", "addr", addr)
 	case unintelligible:
 		r.Logger.Warn("no broker answers at the old site's address: if the old site is running there, stop it", "addr", addr, "error", err)
 	}
-}
-
-func (r Retirer) tell(ctx context.Context, old OldSite, addr string, number uint32) (*protocol.RetireSiteAnswer, error) {
-	ctx, cancel := context.WithTimeout(ctx, tellTimeout)
-	defer cancel()
-	var secured *tls.Config
-	if old.TLS {
-		// The request has no secret, and its answer is only logged. An expired certificate must not protect the old site.
-		secured = &tls.Config{InsecureSkipVerify: true, ServerName: old.ServerName}
-		if pair, err := tls.LoadX509KeyPair(old.Cert, old.CertKey); err == nil {
-			secured.Certificates = []tls.Certificate{pair}
-		}
-	}
-	return Route{r.Dial, secured}.retireSite(ctx, r.Dir, addr, protocol.RetireSiteRequest{Site: number})
-}
-
-// Route says how to connect to an address of the source.
-type Route struct {
-	Dial Dialer
-	TLS  *tls.Config // nil for none
-}
-
-var (
-	errAbsent       = errors.New("no leader answers")
-	errForeign      = errors.New("the broker belongs to another cluster")
-	errCannotRetire = errors.New("the broker refuses RETIRE_SITE")
-)
-
-// retireSite sends one RETIRE_SITE with the proof of a data directory. It uses no client, because that would log in.
-func (via Route) retireSite(ctx context.Context, dir, addr string, r protocol.RetireSiteRequest) (*protocol.RetireSiteAnswer, error) {
-	key, err := os.ReadFile(keyPath(dir))
-	if err != nil || len(key) < lease.KeyBytes {
-		return nil, errors.Join(fmt.Errorf("%s cannot be read", keyPath(dir)), err)
-	}
-	key = key[:lease.KeyBytes]
-	raw, err := via.Dial(ctx, addr)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", errAbsent, err)
-	}
-	defer raw.Close()
-	defer context.AfterFunc(ctx, func() { raw.Close() })()
-	c := raw
-	if via.TLS != nil {
-		config := via.TLS.Clone()
-		if config.ServerName == "" {
-			config.ServerName, _, _ = net.SplitHostPort(addr)
-		}
-		c = tls.Client(raw, config)
-	}
-	var hello protocol.HelloAnswer
-	a := new(protocol.RetireSiteAnswer)
-	err = exchange(c, protocol.OpHello, &protocol.HelloRequest{
-		MinVersion: protocol.Version, MaxVersion: protocol.Version, Features: protocol.FeatureLogin, ClientInfo: "promoted standby",
-	}, &hello)
-	greeted := err == nil
-	if greeted && hello.BrokerID != sites.Identity(key) {
-		return nil, errForeign
-	} else if greeted {
-		r.Proof = sites.Proof(key, r)
-		err = exchange(c, protocol.OpRetireSite, &r, a)
-	}
-	refusal, _ := errors.AsType[*protocol.RequestError](err)
-	switch {
-	case err == nil:
-		return a, nil
-	case greeted && refusal != nil && (refusal.Status == protocol.Unsupported || refusal.Status == protocol.LoginRequired):
-		return nil, fmt.Errorf("%w: %w", errCannotRetire, err)
-	case greeted || ctx.Err() != nil: // the broker is stopping, or its cluster has no leader
-		return nil, fmt.Errorf("%w: %w", errAbsent, err)
-	}
-	return nil, err
-}
-
-// exchange sends a request, and reads the next frame as its answer.
-func exchange(c net.Conn, op protocol.Opcode, request, answer protocol.Body) error {
-	frame := request.Append(protocol.BeginFrame(nil, protocol.Header{Opcode: op, RequestID: 1}))
-	protocol.EndFrame(frame, 0)
-	if _, err := c.Write(frame); err != nil {
-		return err
-	}
-	head := make([]byte, protocol.HeaderBytes)
-	if _, err := io.ReadFull(c, head); err != nil {
-		return err
-	}
-	h, err := protocol.ParseHeader(head)
-	if err != nil {
-		return err
-	}
-	if h.BodyLen > maxAnswerBytes {
-		return fmt.Errorf("the answer has %d bytes", h.BodyLen)
-	}
-	body := make([]byte, h.BodyLen)
-	if _, err := io.ReadFull(c, body); err != nil {
-		return err
-	}
-	if h.Opcode != op || h.Status != protocol.OK {
-		return &protocol.RequestError{Status: h.Status, Message: "in answer to " + op.String()}
-	}
-	return answer.Decode(body)
 }

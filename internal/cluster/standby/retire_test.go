@@ -3,8 +3,13 @@ package standby
 import (
 	"context"
 	"errors"
+	"fmt"
+	"io"
 	"log/slog"
 	"net"
+	"os"
+	"path/filepath"
+	"reflect"
 	"strings"
 	"sync"
 	"syscall"
@@ -12,6 +17,8 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/admin/backup"
+	"github.com/leasemq/leasemq/internal/state/sites"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -28,8 +35,16 @@ func (s *site) tellFor(dial Dialer) string {
 	var log logtest.Buffer
 	ctx, cancel := context.WithTimeout(s.t.Context(), 5*time.Second)
 	defer cancel()
-	Retirer{s.options.Dir, slog.New(slog.NewTextHandler(&log, nil)), dial, s.engine.Site}.Run(ctx)
+	s.retirer(slog.New(slog.NewTextHandler(&log, nil)), dial).Run(ctx)
 	return log.String()
+}
+
+func (s *site) retirer(logger *slog.Logger, dial Dialer) Retirer {
+	return Retirer{
+		Dir: s.options.Dir, Logger: logger, Dial: dial,
+		DialOwn: func(ctx context.Context) (net.Conn, error) { return s.dialRaw(ctx, "own") },
+		Site:    func() (sites.Facts, bool) { return s.engine.Site(), true },
+	}
 }
 
 var ofSource = Promotion{Source: OldSite{Addrs: []string{"source"}}}
@@ -53,6 +68,10 @@ func TestOnlyANewerSiteWithTheSameKeyStopsABroker(t *testing.T) {
 		forged := &protocol.RetireSiteRequest{Site: 1<<32 - 1, Proof: "wrong"}
 		if err := roundTrip(t.Context(), old.Client, protocol.OpRetireSite, forged, nil); !errors.Is(err, client.ErrNotAllowed) {
 			t.Errorf("a request with a wrong proof: %v", err)
+		}
+		forgedAgain := &protocol.CompareSitesRequest{Site: 1<<32 - 1, Proof: "wrong"}
+		if err := roundTrip(t.Context(), old.Client, protocol.OpCompareSites, forgedAgain, nil); !errors.Is(err, client.ErrNotAllowed) {
+			t.Errorf("a comparison with a wrong proof: %v", err)
 		}
 		old.send(1)
 
@@ -85,8 +104,11 @@ func TestOnlyANewerSiteWithTheSameKeyStopsABroker(t *testing.T) {
 		startStandby(old, t.TempDir()).failsWith("a promoted standby has replaced")
 
 		must(t, old.cancelMove(true))
-		wantLog(promoted.tellFor(old.dialRaw), "to a newer one")
+		promoted.tellFor(old.dialRaw)
 		old.send(1)
+		if err := trySend(t, promoted.Client, time.Second); err == nil || !strings.Contains(err.Error(), "source stopped it") {
+			t.Errorf("a send to the site that was given up: %v", err)
+		}
 	})
 }
 
@@ -103,8 +125,9 @@ func TestAbandonedPromotionCannotStopTheSiteThatHasReturned(t *testing.T) {
 		old.start()
 		must(t, old.cancelMove(true))
 		time.Sleep(time.Hour)
-		if log := startSite(t, r.dir).tellFor(old.dialRaw); !strings.Contains(log, "to a newer one") {
-			t.Errorf("the first start of the promoted broker has logged:\n%s", log)
+		abandoned := startSite(t, r.dir)
+		if abandoned.tellFor(old.dialRaw); abandoned.stat("replaced") != 1 {
+			t.Error("the broker of the abandoned promotion serves")
 		}
 		must(t, trySend(t, old.Client, 10*time.Second))
 	})
@@ -136,5 +159,129 @@ func TestSourceConfirmsOnlyOnePromotionAsComplete(t *testing.T) {
 		confirm(twin, true, ErrSuperseded)
 		must(t, source.cancelMove(true))
 		confirm(r.dir, true, ErrResumed)
+	})
+}
+
+// promotedSite returns a broker on the promoted standby of a source that has crashed.
+func promotedSite(t *testing.T, p Promotion) *site {
+	source := newSite(t)
+	r := newStandby(source)
+	source.crash()
+	r.stop()
+	promoted, _ := promoteAs(t, r.dir, p)
+	return promoted
+}
+
+func refuseDial(context.Context, string) (net.Conn, error) { return nil, syscall.ECONNREFUSED }
+
+// answering returns a Dialer whose connections answer their first requests with the given bodies.
+func answering(servers *sync.WaitGroup, bodies ...protocol.Body) Dialer {
+	return func(context.Context, string) (net.Conn, error) {
+		near, far := net.Pipe()
+		servers.Go(func() {
+			defer far.Close()
+			request := make([]byte, maxAnswerBytes)
+			for _, body := range bodies {
+				if _, err := io.ReadAtLeast(far, request, protocol.HeaderBytes); err != nil {
+					return
+				}
+				h, _ := protocol.ParseHeader(request)
+				frame := body.Append(protocol.BeginFrame(nil, protocol.Header{Opcode: h.Opcode, Flags: protocol.FlagAnswer}))
+				protocol.EndFrame(frame, 0)
+				_, _ = far.Write(frame)
+			}
+		})
+		return near, nil
+	}
+}
+
+func TestHigherNumberWithoutAProofIsOnlyLogged(t *testing.T) {
+	const highest = 1<<32 - 1
+	for version, answer := range map[uint8]protocol.Body{
+		1: &protocol.RetireSiteAnswer{Site: highest},
+		2: &protocol.CompareSitesAnswer{Site: highest, Proof: "wrong"},
+	} {
+		t.Run(fmt.Sprint("version ", version), func(t *testing.T) {
+			simulate(t, func(t *testing.T) {
+				promoted := promotedSite(t, ofSource)
+				key, err := readKey(promoted.options.Dir)
+				must(t, err)
+				var servers sync.WaitGroup
+				defer servers.Wait()
+				hello := &protocol.HelloAnswer{Version: version, BrokerID: sites.Identity(key)}
+				if log := promoted.tellFor(answering(&servers, hello, answer)); strings.Count(log, "without a proof") != 1 {
+					t.Errorf("the log says:\n%s", log)
+				}
+				promoted.send(1)
+			})
+		})
+	}
+}
+
+func TestAddressesMoveIntoTheLogAndCertificatesStayLocal(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		promoted := promotedSite(t, ofSource)
+		const fileOf011 = `{"addrs":["a:1","b:1"],"tls":true,"server_name":"mq","cert":"/etc/s.crt","cert_key":"/etc/s.key"}`
+		path := filepath.Join(promoted.options.Dir, oldSiteFile)
+		must(t, os.WriteFile(path, []byte(fileOf011), 0o600))
+		promoted.tellFor(refuseDial)
+		if left, _ := os.ReadFile(path); string(left) != `{"cert":"/etc/s.crt","cert_key":"/etc/s.key"}`+"\n" {
+			t.Errorf("the file has %s", left)
+		}
+		must(t, ForgetSite(t.Context(), promoted.Client, "a:1"))
+		want := []protocol.SiteAddress{{TLS: true, Addr: "b:1", ServerName: "mq"}}
+		for _, stop := range []func(){promoted.crash, promoted.stop} { // from the log, and from a snapshot
+			stop()
+			if got := backup.ReadSite(t.Context(), promoted.options.Dir).Earlier; !reflect.DeepEqual(got, want) {
+				t.Errorf("the directory has the addresses %v", got)
+			}
+			promoted.start()
+			if got := promoted.engine.Site().Earlier; !reflect.DeepEqual(got, want) {
+				t.Errorf("the broker has the addresses %v", got)
+			}
+		}
+
+		r := newStandby(promoted)
+		r.stop()
+		drill, _ := promoteAs(t, r.dir, Promotion{NewIdentity: true})
+		for _, other := range []*site{drill, promoted.backUp(backup.NewIdentity)()} {
+			if got := other.engine.Site().Earlier; len(got) > 0 {
+				t.Errorf("a copy with a new identity has the addresses %v", got)
+			}
+		}
+	})
+}
+
+func TestForgottenAddressIsNoLongerCalled(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		promoted := promotedSite(t, ofSource)
+		promoted.tellFor(refuseDial)
+		calls := 0
+		promoted.tellFor(func(ctx context.Context, addr string) (net.Conn, error) {
+			calls++
+			return nil, errors.Join(syscall.ECONNREFUSED, ForgetSite(ctx, promoted.Client, addr))
+		})
+		if calls != 1 {
+			t.Errorf("the address was called %d times", calls)
+		}
+	})
+}
+
+func TestFirstStartGivesWayToTheSiteThatHasReplacedItsSource(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		source := newSite(t)
+		first, second := newStandby(source), newStandby(source)
+		source.crash()
+		first.stop()
+		second.stop()
+		production, _ := promoteAs(t, first.dir, ofSource)
+		s, err := OpenStopped(second.dir)
+		must(t, err)
+		must(t, errors.Join(s.Promote(t.Context(), time.Now(), ofSource), s.Close()))
+		source.start()
+		production.tellFor(source.dialRaw)
+		if err := CheckFirstStart(t.Context(), second.dir, source.dialRaw); !errors.Is(err, ErrSiteInUse) {
+			t.Errorf("the first start of the second standby: %v", err)
+		}
 	})
 }

@@ -249,6 +249,11 @@ func Move(ctx context.Context, c *client.Client, r protocol.MoveRequest) error {
 	return roundTrip(ctx, c, protocol.OpMove, &r, nil)
 }
 
+// ForgetSite sends a FORGET_SITE to the broker behind c.
+func ForgetSite(ctx context.Context, c *client.Client, addr string) error {
+	return roundTrip(ctx, c, protocol.OpForgetSite, &protocol.ForgetSiteRequest{Addr: addr}, nil)
+}
+
 var errRefused = errors.New("the standby cannot continue")
 
 // ask sends a FOLLOW_LOG. It checks that the answer comes from the standby's own source, in a format that it knows.

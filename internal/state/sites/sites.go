@@ -1,14 +1,12 @@
 // Package sites defines what a broker or a cluster that has a standby must remember through restarts and elections.
 //
 // A site has a number, which each promotion raises. It serves clients until it has moved by plan (Facts.Final), or has
-// learned that a standby has replaced it (Facts.Successor). Both facts belong to the log, so they bind every copy of it.
+// heard a higher number (Facts.Successor). Both facts belong to the log, so they bind every copy of it.
 // Only a promotion and the cancellation of a move remove them. Sites prove to each other that they belong together with
 // the receipt key, which a drill replaces.
 package sites
 
 import (
-	"crypto/hmac"
-	"crypto/sha256"
 	"fmt"
 	"maps"
 	"slices"
@@ -32,6 +30,8 @@ const (
 	Promoted      = "replaced\n"
 	promotedBy010 = "promoted\n" // version 0.10 wrote this without --retire-source
 	Restored      = "restored\n"
+	// NewIdentity is a promotion to another cluster, which leaves the earlier sites of the original alone.
+	NewIdentity = Promoted + "new identity\n"
 )
 
 // PromotedIn is Promoted with the epoch of the promotion, which becomes the number of the site. The epoch of the first
@@ -51,8 +51,10 @@ type Facts struct {
 	Number uint32
 	// Final is protocol.FollowLogAnswer.Final after a planned move, and otherwise 0.
 	Final uint64
-	// Successor is not 0 once a standby is known to have been promoted. That site has at least this number.
+	// Successor is not 0 once a newer site is known. That site has at least this number.
 	Successor uint32
+	// Stop describes the request that has first set Successor.
+	Stop Stop
 	// Claim is the protocol.RetireSiteRequest.Claim of the promotion that has completed the move, or 0.
 	Claim uint64
 	// GraceEndMs is the lease clock at which the latest Grace ends.
@@ -61,6 +63,8 @@ type Facts struct {
 	Standbys map[uint64]Progress
 	// Told holds the standbys that may have received Final.
 	Told map[uint64]bool
+	// Earlier holds the addresses of the sites that this data has come from, the oldest first.
+	Earlier []protocol.SiteAddress
 }
 
 // Progress describes a standby.
@@ -74,7 +78,7 @@ func (f *Facts) HasMoved() bool { return f.Final != 0 || f.Successor != 0 }
 
 // Resume makes the site serve clients from the lease clock nowMs on.
 func (f *Facts) Resume(nowMs int64) {
-	f.Final, f.Successor, f.Claim, f.Told = 0, 0, 0, nil
+	f.Final, f.Successor, f.Claim, f.Told, f.Stop = 0, 0, 0, nil, Stop{}
 	f.GraceEndMs = nowMs + Grace.Milliseconds()
 }
 
@@ -83,7 +87,10 @@ func (f *Facts) Renumber(least uint32) { f.Number = max(least, f.Number+1, f.Suc
 
 // FromRecord returns the facts that a record stores.
 func FromRecord(r *codec.Site) Facts {
-	f := Facts{r.Number, r.Final, r.Successor, r.Claim, r.GraceEndMs, map[uint64]Progress{}, map[uint64]bool{}}
+	f := Facts{
+		Number: r.Number, Final: r.Final, Successor: r.Successor, Claim: r.Claim, GraceEndMs: r.GraceEndMs,
+		Standbys: map[uint64]Progress{}, Told: map[uint64]bool{},
+	}
 	for _, x := range r.Standbys {
 		f.Standbys[x.ID] = Progress{x.SeenMinute, x.Segment}
 	}
@@ -93,7 +100,7 @@ func FromRecord(r *codec.Site) Facts {
 	return f
 }
 
-// Record returns the record that stores f.
+// Record returns the record that stores f, apart from Stop and Earlier.
 func (f *Facts) Record() *codec.Site {
 	r := &codec.Site{
 		Number: f.Number, Successor: f.Successor, Final: f.Final, Claim: f.Claim, GraceEndMs: f.GraceEndMs,
@@ -103,18 +110,4 @@ func (f *Facts) Record() *codec.Site {
 		r.Standbys = append(r.Standbys, codec.SiteStandby{ID: id, SeenMinute: f.Standbys[id].SeenMinute, Segment: f.Standbys[id].Segment})
 	}
 	return r
-}
-
-// Identity returns the protocol.HelloAnswer.BrokerID of all sites that have a receipt key.
-func Identity(receiptKey []byte) string {
-	sum := sha256.Sum256(append([]byte("leasemq identity "), receiptKey...))
-	return fmt.Sprintf("leasemq-%x", sum[:8])
-}
-
-// Proof returns the protocol.RetireSiteRequest.Proof for the other fields of r.
-func Proof(receiptKey []byte, r protocol.RetireSiteRequest) string {
-	r.Proof = ""
-	mac := hmac.New(sha256.New, receiptKey)
-	mac.Write(r.Append([]byte("leasemq site ")))
-	return string(mac.Sum(nil))
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/state/sites"
 	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -28,16 +29,35 @@ func (sb *Standbys) currentFacts() (f sites.Facts) {
 
 // changeFacts appends the records for what change does to the facts, if it does anything. It needs the lock.
 func (sb *Standbys) changeFacts(disk journal.DiskClass, change func(*sites.Facts)) error {
-	f := sb.State.Site()
-	before := f.Record().Append(nil)
+	f, format := sb.State.Site(), sb.Journal.Format()
+	before := recordsOf(&f, format)
 	change(&f)
-	record := f.Record()
-	if bytes.Equal(before, record.Append(nil)) {
+	var changed []codec.StateRecord
+	need := journal.Need{Disk: disk, What: whatFacts}
+	for i, record := range recordsOf(&f, format) {
+		if payload := record.Append(nil); !bytes.Equal(payload, before[i].Append(nil)) {
+			changed = append(changed, record)
+			need.Bytes += node.SmallRecordBytes + len(payload)
+		}
+	}
+	if len(changed) == 0 {
 		return nil
 	}
-	need := journal.Need{Bytes: node.SmallRecordBytes + len(record.Append(nil)), Disk: disk, What: whatFacts}
-	_, err := sb.Tx.Write(need, func(tx *journal.Tx) { tx.Append(record) })
+	_, err := sb.Tx.Write(need, func(tx *journal.Tx) {
+		for _, record := range changed {
+			tx.Append(record)
+		}
+	})
 	return err
+}
+
+// recordsOf returns the records that store as much of f as a format can. SITE is the last, so that no crash leaves a
+// stopped site without the reason.
+func recordsOf(f *sites.Facts, format uint32) []codec.StateRecord {
+	if format < codec.OtherSitesFormat {
+		return []codec.StateRecord{f.Record()}
+	}
+	return []codec.StateRecord{f.OthersRecord(), f.Record()}
 }
 
 // storeFacts takes the lock, calls changeFacts, and waits until the facts are durable. No full disk prevents a move.
@@ -62,6 +82,9 @@ func (sb *Standbys) TakeOver() (hasStandbys bool) {
 			f.Renumber(cmp.Or(epoch, sb.State.Epoch))
 			f.Resume(sb.Lease.Now())
 			f.Standbys = nil
+			if sb.Origin == sites.NewIdentity {
+				f.Earlier = nil
+			}
 		case sb.Origin == sites.Restored:
 			f.Standbys = nil
 		}

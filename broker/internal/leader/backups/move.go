@@ -1,6 +1,7 @@
 package backups
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -48,14 +49,17 @@ func (sb *Standbys) setHandedOver(handedOver bool) {
 func (sb *Standbys) enforce(f sites.Facts) {
 	wasMoved, wasReplaced := sb.final.Swap(f.Final) != 0, sb.replaced.Swap(f.Successor != 0)
 	sb.Site.Store(f.Number)
-	sb.PromisesGrace.Store(f.Final != 0)
+	f.Stop = cmp.Or(f.Stop, sb.lastStop)
+	sb.HandOver.Store(&node.HandOver{Text: f.WhyStopped(), PromisesGrace: f.Final != 0})
 	if f.GraceEndMs > sb.Lease.Now() {
 		sb.State.Sessions.DelayTimeouts(f.GraceEndMs)
 	}
 	sb.setHandedOver(f.HasMoved())
 	switch {
 	case f.Successor != 0 && !wasReplaced:
-		sb.Later(func() { sb.Logger.Warn("a promoted standby has replaced this site, which refuses all changes") })
+		sb.Later(func() {
+			sb.Logger.Warn("a newer site has replaced this site, which refuses all changes", "why", f.WhyStopped())
+		})
 	case f.Final != 0 && !wasMoved:
 		sb.Later(func() {
 			sb.Logger.Warn("the broker has moved to its standby, and refuses all changes until an operator calls the move off")

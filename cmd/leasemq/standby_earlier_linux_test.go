@@ -1,0 +1,159 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/leasemq/leasemq/bench"
+	"github.com/leasemq/leasemq/internal/testing/testdir"
+	"github.com/leasemq/leasemq/internal/testing/testwait"
+)
+
+// copyOf returns the directory of a stopped standby that has all data of the broker at addr.
+func copyOf(t *testing.T, addr string) (dir string) {
+	t.Helper()
+	config, dir, web := standbyConfig(t, addr)
+	startStandby(t, config, web)()
+	return dir
+}
+
+// failOver kills a broker, and starts one on its promoted standby. The old address stays free for the test.
+func failOver(t *testing.T, old *bench.Child) *bench.Child {
+	t.Helper()
+	dir := copyOf(t, old.Addr)
+	noError(t, old.Kill())
+	succeeds(t, "", "standby", "promote", "--data", dir, "--yes")
+	return startPromoted(t, dir)
+}
+
+// startPromoted returns when the broker's log has the addresses of its source.
+func startPromoted(t *testing.T, dir string) *bench.Child {
+	t.Helper()
+	b := startBroker(t, dir, reservedAddr(t))
+	awaitImport(t, dir)
+	return b
+}
+
+func awaitImport(t *testing.T, dir string) {
+	t.Helper()
+	testwait.Until(t, "old-site.json is imported", func() bool {
+		_, err := os.Stat(filepath.Join(dir, "old-site.json"))
+		return os.IsNotExist(err)
+	})
+}
+
+func awaitReplaced(t *testing.T, addr string) {
+	t.Helper()
+	saysEventually(t, exitOK, "replaced", "stats", "--addr", addr)
+}
+
+// restoreOf backs a broker up, and restores the backup to a new directory.
+func restoreOf(t *testing.T, b *bench.Child, flags ...string) (dir string, restored result) {
+	t.Helper()
+	saved, dir := testdir.New(t), filepath.Join(testdir.New(t), "data")
+	succeeds(t, "", "backup", saved, "--addr", b.Addr)
+	return dir, succeeds(t, "", append([]string{"restore", saved, "--data", dir}, flags...)...)
+}
+
+func TestSiteThatHasNeverServedDoesNotStopItsSource(t *testing.T) {
+	t.Parallel()
+	source, link := startBroker(t, testdir.New(t), reservedAddr(t)), reservedAddr(t)
+	cut := openLink(t, link, source.Addr)
+	config, dir, web := standbyConfig(t, link)
+	startStandby(t, config, web)()
+	fails(t, exitError, "the source serves at "+link, "standby", "promote", "--data", dir, "--yes", "--addr", reservedAddr(t))
+	cut()
+	succeeds(t, "", "standby", "promote", "--data", dir, "--yes")
+	openLink(t, link, source.Addr)
+	wantRefusedStart := func(says ...string) {
+		t.Helper()
+		_, err := tryBroker(t, bench.ChildOptions{Dir: dir})
+		if err == nil {
+			t.Fatal("the promoted broker has started")
+		}
+		wantAll(t, err.Error(), append(says, "leasemq standby promote --data "+dir)...)
+	}
+	wantRefusedStart("the source serves at " + link)
+	commandLine(t, source, "send --topic orders later")
+	noError(t, source.Kill())
+	wantRefusedStart() // during a restart of the source
+
+	source = startBroker(t, source.Dir, source.Addr)
+	startStandby(t, config, web)()
+	noError(t, source.Kill())
+	succeeds(t, "", "standby", "promote", "--data", dir, "--yes")
+	wantAll(t, commandLine(t, startBroker(t, dir, ""), "pop --topic orders --group g --until-empty").stdout, "later")
+}
+
+func TestLostSiteStopsAfterItsSuccessorWasRestored(t *testing.T) {
+	t.Parallel()
+	lost := startBroker(t, testdir.New(t), reservedAddr(t))
+	successor := failOver(t, lost)
+	dir, _ := restoreOf(t, successor)
+	noError(t, successor.Kill())
+	restored := startBroker(t, dir, "")
+	awaitReplaced(t, startBroker(t, lost.Dir, lost.Addr).Addr)
+	commandLine(t, restored, "send --topic orders new")
+}
+
+// The lost site returns in the middle of the move, and does not hold it up.
+func TestLostSiteStopsAfterItsSuccessorHasMovedOn(t *testing.T) {
+	t.Parallel()
+	lost := startBroker(t, testdir.New(t), reservedAddr(t))
+	second := failOver(t, lost)
+	config, dir, web := standbyConfig(t, second.Addr)
+	stop := startStandby(t, config, web)
+	commandLine(t, second, "broker move")
+	stop()
+	startBroker(t, lost.Dir, lost.Addr)
+	succeeds(t, "", "standby", "promote", "--data", dir, "--yes")
+	third := startPromoted(t, dir)
+	awaitReplaced(t, lost.Addr)
+
+	commandLine(t, third, "broker forget-site "+lost.Addr)
+	fails(t, exitError, "the broker knows "+second.Addr+"\n", "broker", "forget-site", lost.Addr, "--addr", third.Addr)
+	wantAll(t, commandLine(t, third, "actions").stdout, "broker forget-site", lost.Addr)
+}
+
+func TestSiteThatWasGivenUpStopsWhenItBoots(t *testing.T) {
+	t.Parallel()
+	old := startBroker(t, testdir.New(t), reservedAddr(t))
+	givenUp := failOver(t, old)
+	noError(t, givenUp.Kill())
+	old = startBroker(t, old.Dir, old.Addr)
+	commandLine(t, old, "broker move --cancel --force")
+	givenUp = startBroker(t, givenUp.Dir, "")
+	awaitReplaced(t, givenUp.Addr)
+	fails(t, exitError, old.Addr+" stopped it", "send", "--topic", "orders", "late", "--addr", givenUp.Addr, "--timeout", "1s")
+	commandLine(t, old, "send --topic orders new")
+}
+
+func TestStoppedSiteSaysWhoStoppedItAndHowItServesAgain(t *testing.T) {
+	t.Parallel()
+	const command = "leasemq broker move --cancel --force"
+	old := startBroker(t, testdir.New(t), reservedAddr(t))
+	successor := failOver(t, old)
+	old = startBroker(t, old.Dir, old.Addr)
+	awaitReplaced(t, old.Addr)
+	var whoAndWhen string
+	testwait.Until(t, "the log names the stop", func() bool {
+		whoAndWhen = regexp.MustCompile(`127\.0\.0\.1 stopped it at 20\S+Z`).FindString(old.LastLines())
+		return whoAndWhen != ""
+	})
+	wantAll(t, old.LastLines(), command)
+	wantAll(t, saysEventually(t, exitOK, "site stop", "actions", "--addr", old.Addr).stdout, "127.0.0.1", command)
+
+	noError(t, successor.Kill(), old.Kill())
+	old = startBroker(t, old.Dir, old.Addr)
+	for _, says := range []string{whoAndWhen, command} {
+		fails(t, exitError, says, "send", "--topic", "orders", "late", "--addr", old.Addr, "--timeout", "1s")
+	}
+	dir, restored := restoreOf(t, old)
+	wantAll(t, restored.stderr, whoAndWhen, command)
+	b := startBroker(t, dir, "")
+	commandLine(t, b, strings.TrimPrefix(command, "leasemq "))
+	commandLine(t, b, "send --topic orders new")
+}
