@@ -295,7 +295,11 @@ func (d *lockstep) pop(x *client, req *protocol.PopRequest, lost bool) {
 	}
 	c := one(d.rnd, d.conns...)
 	p.acceptsShorterLeases = c.r.inspect(c).Features&protocol.FeatureOwnLengths != 0
-	p.request = c.start(protocol.OpPop, 0, req)
+	marked := *req
+	if hasSaidHello := p.acceptsShorterLeases; hasSaidHello && d.next%2 == 0 {
+		marked.Prefetch, p.prefetch = req.Max/2, int(req.Max/2)
+	}
+	p.request = c.start(protocol.OpPop, 0, &marked)
 	if d.m.limits.blocked != modelNoLimit {
 		d.until("the end of the search", func() bool { d.commit(); return d.noStartSearchRuns() }) // it may reach the limit
 	}

@@ -223,13 +223,23 @@ func (m *model) countAt(p *modelPop, atMs int64) (n int) {
 		return 0
 	}
 	if g.tracksKeys() {
-		return min(m.countByKey(g, p.topic, atMs), g.rateRoom(atMs), p.max, m.leasesPerSession-m.leaseCount(p.session))
+		most := min(g.mostFor(p), m.leasesPerSession-m.leaseCount(p.session))
+		return min(m.countByKey(g, p.topic, atMs), g.rateRoom(atMs), most)
 	}
 	for q := range m.topics[p.topic].queues {
 		x := m.queueOffer(g, p.topic, uint16(q))
 		n += x.available()
 	}
 	return min(n, p.max, m.leasesPerSession-m.leaseCount(p.session))
+}
+
+// mostFor returns how many of the messages that p asks for the group allows. The lockstep's rates are too low for
+// prefetching, and its fair groups have too few keys.
+func (g *modelGroup) mostFor(p *modelPop) int {
+	if g.rules.Fair || g.rules.MaxRate > 0 {
+		return p.max - p.prefetch
+	}
+	return p.max
 }
 
 // modelRow is a row of the broker's answer, with the fields of its record that the model needs.

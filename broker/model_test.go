@@ -271,6 +271,7 @@ type modelPop struct {
 	session              uint64
 	topic                string
 	max                  int
+	prefetch             int // the part of max that would wait for a handler
 	maxBytes             int
 	leaseMs              int64
 	dueMs                int64

@@ -24,11 +24,13 @@ type pace struct {
 	callSize    float64       // the average number of messages in a call
 	perMessage  time.Duration // their quotient; 0 until a handler has returned
 	roundTrip   time.Duration // the average time of an ack, which unlike a pop never waits for a message
+	fastestTrip time.Duration // the time of the session's quickest pop or ack; 0 before the first
 	bytes       int           // the average body size in the latest non-empty pop
 	pausedUntil time.Time     // nothing is prefetched before this time
 	drained     bool          // the latest pop returned fewer messages than requested
 	loneKey     string        // the order key of the latest non-empty pop, if that pop had one message
 	full        bool          // the latest pop returned the maximum number of messages
+	gotPrefetch bool          // the latest pop has marked a prefetched part, and got all of it
 	slowCommits bool          // the latest pop may have waited for a slow commit
 	extraTime   time.Duration // how much work is prefetched beyond prefetchTime because of slow commits
 	// The list of running handler calls, oldest first.
@@ -98,12 +100,15 @@ func (p *pace) ended(w *work) {
 }
 
 // acked records the time of an ack.
-func (p *pace) acked(took time.Duration) {
+func (p *pace) acked(took time.Duration, isConfirmed bool) {
+	if isConfirmed {
+		p.noteTrip(took)
+	}
 	p.roundTrip += (min(took, prefetchTime) - p.roundTrip) / paceShare
 }
 
-// popped records the result of a pop that requested n messages.
-func (p *pace) popped(n int, deliveries []*Delivery) {
+// popped records the result of a pop.
+func (p *pace) popped(room popRoom, deliveries []*Delivery) {
 	bytes := 0
 	for _, d := range deliveries {
 		bytes += int(d.bodyBytes)
@@ -112,7 +117,8 @@ func (p *pace) popped(n int, deliveries []*Delivery) {
 		p.bytes = bytes / len(deliveries)
 	}
 	p.full = len(deliveries) == protocol.MaxPopMessages
-	p.drained = len(deliveries) < n && bytes < protocol.MaxPopBytes/2
+	p.gotPrefetch = room.prefetch > 0 && len(deliveries) == room.n
+	p.drained = len(deliveries) < max(room.n-room.prefetch, 1) && bytes < protocol.MaxPopBytes/2
 }
 
 // poppedByKey follows popped in a group with key rules. A pop for one worker is always full, but it shows no backlog if it

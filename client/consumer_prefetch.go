@@ -3,6 +3,8 @@ package client
 import (
 	"slices"
 	"time"
+
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // Without prefetching, a worker waits one round trip for each message. Unless ConsumerOptions.Prefetch sets a fixed
@@ -21,13 +23,16 @@ const (
 	// keyedRoundTrips round trips, and leaves the other keys to other consumers.
 	keyedRoundTrips = 4
 	// A prefetched message is released after it has waited maxPrefetchWait, or when all workers are stuck.
-	maxPrefetchWait = 80 * time.Millisecond
+	maxPrefetchWait = protocol.MaxPrefetchWaitMs * time.Millisecond
 	// maxPrefetch and maxPrefetchBytes limit the number and total size of prefetched messages.
 	maxPrefetch      = 1024
 	maxPrefetchBytes = 4 << 20
 	// A consumer prefetches at most 1/prefetchShare of the group's lease limit per queue (max in flight), to leave some
 	// for other consumers.
 	prefetchShare = 10
+	// While whole pops arrive over a slow link, the two limits on the number are slowLinkFactor times as high, because
+	// most of those messages are still on their way.
+	slowLinkFactor = 3
 )
 
 // prefetchFacts is all that decides how much a consumer prefetches.
@@ -42,8 +47,9 @@ type prefetchFacts struct {
 	messageBytes int           // the average body size, or 0
 	maxInFlight  int           // the group's limit on leases per queue
 	isDrained    bool          // the latest pop got less than it asked for, so the next one waits at the broker
+	isStreaming  bool          // the link is slow, and the latest pop got the maximum number of messages
 	isKeyed      bool          // the group has key rules
-	isRated      bool          // the broker forbids prefetching, because of a rate or of fairness
+	isRated      bool          // the group has a rate or is fair, and the run cannot leave the decision to the broker
 	isRevoked    bool          // all workers are busy, and the broker has taken their jobs or a prefetched one away
 }
 
@@ -65,7 +71,11 @@ func (f prefetchFacts) limit() int {
 	if perWorker > f.batch { // a partial batch would wait for one more call
 		perWorker -= perWorker % f.batch
 	}
-	n := min(f.workers*perWorker, maxPrefetch, maxPrefetchBytes/max(f.messageBytes, 1), f.maxInFlight/prefetchShare)
+	most := min(maxPrefetch, f.maxInFlight/prefetchShare)
+	if f.isStreaming {
+		most *= slowLinkFactor
+	}
+	n := min(f.workers*perWorker, most, maxPrefetchBytes/max(f.messageBytes, 1))
 	if f.option > 0 {
 		return min(n, f.fixed)
 	}
@@ -81,7 +91,8 @@ func (r *consumerRun) prefetchLimit(now time.Time) int {
 	f := prefetchFacts{
 		option: r.opts.Prefetch, fixed: r.prefetch, batch: r.batch,
 		perMessage: p.perMessage, horizon: p.horizon(), roundTrip: p.roundTrip, messageBytes: p.bytes, isDrained: p.drained,
-		maxInFlight: s.maxInFlight, isKeyed: s.byKey.Load(), isRated: s.mayHaveRates.Load(),
+		maxInFlight: s.maxInFlight, isKeyed: s.byKey.Load(), isRated: s.mayHaveRates.Load() && !r.marksPrefetch(),
+		isStreaming: p.full && p.isSlowLink(),
 		// The broker reports releases one by one, so that of a prefetched message may come first.
 		isRevoked: r.numBusyWorkers == r.opts.Workers && (r.numRevokedHandlers == r.numBusyWorkers || r.prefetchReleased),
 	}

@@ -17,6 +17,8 @@ func TestPrefetchLimit(t *testing.T) {
 		"very quick jobs":             {func(f *prefetchFacts) { f.perMessage, f.maxInFlight = 1, 1e6 }, maxPrefetch},
 		"one stuck worker":            {func(f *prefetchFacts) { f.workers = 1 }, 50},
 		"large bodies":                {func(f *prefetchFacts) { f.messageBytes = 1 << 20 }, 4},
+		"a backlog over a slow link":  {func(f *prefetchFacts) { f.perMessage, f.isStreaming = 1, true }, 3000},
+		"a slow link and slower jobs": {func(f *prefetchFacts) { f.isStreaming = true }, 100},
 		"few leases":                  {func(f *prefetchFacts) { f.maxInFlight = 40 }, 4},
 		"slow commits":                {func(f *prefetchFacts) { f.horizon = 400 * ms }, 800},
 		"slow commits and no backlog": {func(f *prefetchFacts) { f.horizon, f.isDrained = 400*ms, true }, 100},

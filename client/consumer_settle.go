@@ -11,10 +11,10 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// settler sends the outcomes of jobs to the broker. Until it is closed, it has one request in flight at a time, and
-// batches the outcomes that accumulate meanwhile. A run has two settlers, one for acks and one for releases. Neither
-// waits for a renewal in flight: an ack may overtake one, and consumerRun.settle holds a release back until the renewal
-// has ended.
+// settler sends the outcomes of jobs to the broker. Until it is closed, its goroutine sends a request only while no
+// other is in flight, and batches the outcomes that accumulate meanwhile. consumer_trips.go says when acks leave
+// earlier. A run has two settlers, one for acks and one for releases. Neither waits for a renewal in flight: an ack may
+// overtake one, and consumerRun.settle holds a release back until the renewal has ended.
 type settler struct {
 	r    *consumerRun
 	send func(context.Context, *settlement)
@@ -22,8 +22,10 @@ type settler struct {
 	done chan struct{} // closed when closed is set; ends the wait for more outcomes
 
 	// Guarded by consumerRun.mu.
-	queue  []*job
-	closed bool // no more jobs will be added
+	queue       []*job
+	closed      bool          // no more jobs will be added
+	numInFlight int           // requests that have been taken from the queue, and have no results yet
+	spare       []*settlement // for reuse
 }
 
 // settlement is one request of a settler. It has copies of the job fields that may change while it is in flight.
@@ -36,6 +38,8 @@ type settlement struct {
 	maxDelays []time.Duration     // for each job, the longest allowed delay, if the broker reported one
 	entries   []protocol.AckEntry // only for acks
 	ack       PendingAck
+	hasBegun  bool      // ack was submitted together with a pop
+	began     time.Time // when ack was submitted
 	took      time.Duration
 }
 
@@ -50,6 +54,10 @@ func (q *settler) add(j *job) {
 	}
 	j.queued = true
 	q.queue = append(q.queue, j)
+	if q.mayOverlap() {
+		q.exchangeInBackground(q.take())
+		return
+	}
 	q.signal()
 }
 
@@ -75,7 +83,6 @@ func (q *settler) close() {
 
 func (q *settler) run() {
 	var wait backOff
-	var next settlement // reused for each request
 	for {
 		if q.expectsMore() {
 			select {
@@ -83,7 +90,7 @@ func (q *settler) run() {
 			case <-q.done:
 			}
 		}
-		c, closed := q.take(&next)
+		c, closed := q.takeIfIdle()
 		switch {
 		case c == nil && closed:
 			return
@@ -91,22 +98,38 @@ func (q *settler) run() {
 			<-q.wake
 			continue
 		}
-		ctx, cancel := c.session.untilLost(q.r.settleCtx, answerTimeout)
-		stop := context.AfterFunc(c.session.ctx, cancel)
-		q.flushOutputs(ctx, c)
-		began := time.Now()
-		q.send(ctx, c)
-		c.took = time.Since(began)
-		stop()
-		cancel()
-		again := q.handleResults(c)
-		c.clear()
-		if again {
+		if again := q.exchange(c); again {
 			pause(q.r.settleCtx, wait.next())
 		} else {
 			wait.reset()
 		}
 	}
+}
+
+// exchange sends c and handles its results. It returns true if some jobs must be sent again after a pause.
+func (q *settler) exchange(c *settlement) (again bool) {
+	ctx, cancel := c.session.untilLost(q.r.settleCtx, answerTimeout)
+	stop := context.AfterFunc(c.session.ctx, cancel)
+	q.flushOutputs(ctx, c)
+	q.send(ctx, c)
+	stop()
+	cancel()
+	return q.handleResults(c)
+}
+
+// exchangeInBackground is exchange on a goroutine of its own. The settler repeats what has to be sent again.
+func (q *settler) exchangeInBackground(c *settlement) {
+	q.r.settlers.Go(func() {
+		if again := q.exchange(c); again {
+			pause(q.r.settleCtx, new(backOff).next())
+		}
+		select {
+		case <-q.done: // the settler's goroutine may have exited
+			q.run()
+		default:
+			q.signal()
+		}
+	})
 }
 
 // flushOutputs sends the live output of the jobs first, so that readers get the last words of each attempt.
@@ -142,6 +165,8 @@ func (q *settler) expectsMore() bool {
 		return false
 	case q != &r.acks: // in an outage, failures come as fast as acks otherwise do
 		return q.queue[0].outcome.kind == OutcomeFailed && n < fullRequest && len(r.buffer) >= fullRequest && !r.byKey()
+	case r.popsCarryAcks() && !r.pace.drained: // the next pop usually takes them before that time is over
+		return true
 	case r.byKey() && !r.pace.full: // the next jobs of their keys may be waiting for these acks
 		return false
 	case n < fullRequest && len(r.buffer) >= fullRequest:
@@ -155,15 +180,30 @@ func (q *settler) expectsMore() bool {
 		min(r.prefetchLimit(time.Now()), r.session.maxInFlight/prefetchShare) >= backlogRequest
 }
 
-// take moves queued jobs into next, and returns it. It returns nil if the queue is empty.
-func (q *settler) take(next *settlement) (c *settlement, closed bool) {
+// takeIfIdle is take for the settler's goroutine. Until the settler is closed, it returns nil while a request is in
+// flight.
+func (q *settler) takeIfIdle() (c *settlement, closed bool) {
 	q.r.mu.Lock()
 	defer q.r.mu.Unlock()
+	if q.numInFlight > 0 && !q.closed {
+		return nil, false
+	}
+	return q.take(), q.closed
+}
+
+// take moves queued jobs into a request, which the caller must pass to exchange. It returns nil if the queue is empty.
+// The caller holds r.mu.
+func (q *settler) take() (c *settlement) {
 	n := min(len(q.queue), protocol.MaxAckEntries)
 	if n == 0 {
-		return nil, q.closed
+		return nil
 	}
-	c = next
+	if last := len(q.spare) - 1; last >= 0 {
+		c, q.spare = q.spare[last], q.spare[:last]
+	} else {
+		c = new(settlement)
+	}
+	q.numInFlight++
 	c.session = q.r.session
 	c.jobs, c.leases = append(c.jobs[:0], q.queue[:n]...), fit(c.leases, n)
 	c.errs, c.maxDelays = fit(c.errs, n), fit(c.maxDelays, n)
@@ -185,7 +225,7 @@ func (q *settler) take(next *settlement) (c *settlement, closed bool) {
 	} else {
 		q.queue = q.queue[n:]
 	}
-	return c, false
+	return c
 }
 
 // fit resizes s to length n, reusing its memory. The old elements must already be zero.
@@ -199,7 +239,7 @@ func (c *settlement) clear() {
 	clear(c.errs)
 	clear(c.maxDelays)
 	clear(c.entries)
-	c.session = nil
+	c.session, c.hasBegun = nil, false
 }
 
 // capDelay shortens the postponement or the retry delay of j to the group's maximum, and logs that. The caller holds r.mu.
@@ -215,14 +255,22 @@ func (r *consumerRun) capDelay(j *job, most time.Duration) {
 
 // sendAcks is the send function of the settler for acks.
 func sendAcks(ctx context.Context, c *settlement) {
-	c.ack = PendingAck{results: c.ack.results}
-	c.ack.beginWithReplies(c.session, c.entries, c.leases)
+	if !c.hasBegun {
+		c.beginAck()
+	}
 	c.note(c.ack.Wait(ctx))
+	c.took = time.Since(c.began)
 	c.session.mu.Lock()
 	defer c.session.mu.Unlock()
 	for i, d := range c.leases {
 		c.session.noteAck(d, c.errs[i])
 	}
+}
+
+// beginAck submits the acks of c. If hasBegun is set, they wait for the write of the next request.
+func (c *settlement) beginAck() {
+	c.ack, c.began = PendingAck{results: c.ack.results, sharesWrite: c.hasBegun}, time.Now()
+	c.ack.beginWithReplies(c.session, c.entries, c.leases)
 }
 
 // sendChanges is the send function of the settler for releases.
@@ -270,13 +318,14 @@ func (c *settlement) note(results []SettleResult, err error) {
 	}
 }
 
-// handleResults completes or requeues each job of c. It returns true if some must be sent again after a pause.
+// handleResults completes or requeues each job of c, and keeps c for reuse. It returns true if some jobs must be sent
+// again after a pause.
 func (q *settler) handleResults(c *settlement) (again bool) {
 	r := q.r
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if q == &r.acks {
-		r.pace.acked(c.took)
+		r.pace.acked(c.took, c.errs[0] == nil)
 	}
 	var repeat []*job
 	for i, j := range c.jobs {
@@ -310,6 +359,9 @@ func (q *settler) handleResults(c *settlement) (again bool) {
 	if len(repeat) > 0 {
 		q.queue = append(repeat, q.queue...)
 	}
+	c.clear()
+	q.numInFlight--
+	q.spare = append(q.spare, c)
 	return len(repeat) > 0
 }
 

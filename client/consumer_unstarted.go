@@ -94,6 +94,10 @@ func (r *consumerRun) learnLossLimit(ctx context.Context, s *Session) {
 		r.askForLossLimit(ctx, s)
 	case r.opts.Prefetch == 0 && !s.mayHaveRates.Load():
 		go r.askForLossLimit(s.ctx, s)
+	default: // maxLosses asks if the run ever needs the limit
+		r.mu.Lock()
+		r.lossLimit.staleAt = time.Time{}
+		r.mu.Unlock()
 	}
 }
 

@@ -129,6 +129,7 @@ func (p *PendingAck) beginWithReplies(s *Session, entries []protocol.AckEntry, l
 	p.session = s
 	list, p.refused = splitRefused(list, func(x *protocol.FinishEntry) error { return checkReceipt(protocol.OpAck, x.Receipt) })
 	p.run = settleRun{session: s, op: protocol.OpFinish, results: make([]SettleResult, len(list))}
+	p.run.sharesWrite = p.sharesWrite
 	p.run.partEnd = func(from int) (to int) {
 		room := min(protocol.MaxBatchDataBytes, lim.body) - len(list[from].Result)
 		for to = from + 1; to < len(list) && len(list[to].Result) <= room; to++ {

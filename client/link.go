@@ -200,6 +200,8 @@ func (l *link) submit(c *call) error {
 	to := l.conn
 	if to != nil && to.borrow(c) {
 		c.borrowed, to = to, nil
+	} else if c.sharesWrite {
+		to = nil
 	}
 	l.queue(c)
 	l.mu.Unlock()
@@ -207,6 +209,16 @@ func (l *link) submit(c *call) error {
 		to.wakeWriter()
 	}
 	return nil
+}
+
+// wakeWriter has the queued calls sent, if there is a connection.
+func (l *link) wakeWriter() {
+	l.mu.Lock()
+	to := l.conn
+	l.mu.Unlock()
+	if to != nil {
+		to.wakeWriter()
+	}
 }
 
 // submitAll queues several calls so that they are sent in one write. Each must have notify set and be within the frame

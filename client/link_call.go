@@ -43,6 +43,11 @@ type call struct {
 	first bool
 	// awaited means that the owner calls wait directly after submit, so it can borrow the connection (link_lone.go).
 	awaited bool
+	// sharesWrite means that submit does not wake the writer, so that the owner's next call can be in the same write.
+	// The owner must call link.wakeWriter afterwards.
+	sharesWrite bool
+	// hasPrefetch marks a POP whose body needs version 2 of the protocol.
+	hasPrefetch bool
 	// borrowed is the connection that submit has borrowed for wait.
 	borrowed *conn
 	// lookups is the semaphore of which the call holds a slot, or nil.
@@ -130,8 +135,8 @@ func (l *callList) remove(c *call) {
 
 // frame holds the bytes of one request, including its header. It is reference counted: the call holds one reference,
 // and the writer holds another during a write. Releasing the last one returns the buffer to its pool. The bytes do not
-// change between submit and the end of the call, except that take rewrites the header, and one field of a SEND, while
-// no writer has the frame.
+// change between submit and the end of the call, except that take rewrites the header, one field of a SEND and the
+// end of a POP, while no writer has the frame.
 type frame struct {
 	b    []byte
 	refs atomic.Int32

@@ -41,6 +41,23 @@ func (t *Table) OldestOfOpen(slot uint32, queue uint16) (offset uint64, ok bool)
 	return 0, false
 }
 
+// IsIdleKey reports whether a key has no leased message in a group.
+func (t *Table) IsIdleKey(group uint32, hash uint64) bool {
+	return t.leasedOfKey(group, hash, t.keys.find(group, hash)) == 0
+}
+
+// CountIdleKeys returns how many open keyQueues of a fair group's subscription belong to keys without a leased message.
+// It counts no further than limit.
+func (t *Table) CountIdleKeys(slot uint32, limit int) (n int) {
+	for _, ci := range t.queues[slot] {
+		l := t.cursorKeys.At(t.cursors.At(ci).keys).firstOpen
+		for ; l != 0 && n < limit && t.keyQueues.At(l).rank == 0; l = t.keyQueues.At(l).nextOpen {
+			n++
+		}
+	}
+	return n
+}
+
 // rankOfKey returns the rank that the keyQueues of key k must have.
 func (t *Table) rankOfKey(k uint32) uint32 {
 	if key := t.keys.rows.At(k); t.IsFair(key.group) {

@@ -28,14 +28,36 @@ func (t *Table) StartRoom(group uint32, nowMs int64) (room int, limited bool) {
 	if g == nil || g.Rate.Starts == 0 {
 		return 1 << 30, false
 	}
-	nextUs := int64(0)
-	if k := t.keys.find(group, wholeGroup); k != 0 {
-		nextUs = t.keys.rows.At(k).nextUs
-	}
-	if lateUs := min(nowMs*1000-nextUs, slackUs); lateUs >= 0 {
+	if lateUs := min(nowMs*1000-t.NextStartUs(group), slackUs); lateUs >= 0 {
 		room = int(lateUs/g.Rate.spacingUs()) + 1
 	}
 	return room, true
+}
+
+// StartSpacingUs returns the time between two starts of a group, or 0 if the group has no rate.
+func (t *Table) StartSpacingUs(group uint32) int64 {
+	if g := t.keyedGroups[group]; g != nil && g.Rate.Starts != 0 {
+		return g.Rate.spacingUs()
+	}
+	return 0
+}
+
+// NextStartUs returns the earliest time of a group's next start on the lease clock, or 0.
+func (t *Table) NextStartUs(group uint32) int64 {
+	if k := t.keys.find(group, wholeGroup); k != 0 {
+		return t.keys.rows.At(k).nextUs
+	}
+	return 0
+}
+
+// AfterStarts returns the time of the next start after n starts at atMs, if it was nextUs before them.
+func AfterStarts(nextUs, atMs int64, n int, spacingUs int64) int64 {
+	return max(nextUs, atMs*1000-slackUs) + int64(n)*spacingUs
+}
+
+// GroupStartRow returns the KEY_START record that sets the time of a group's next start.
+func GroupStartRow(group uint32, nextUs int64) codec.KeyStartRow {
+	return codec.KeyStartRow{Group: group, Key: wholeGroup, NextUs: nextUs}
 }
 
 // AtRate reports whether a group has used up its rate at nowMs on the lease clock. Unlike StartRoom, it stays true
@@ -68,7 +90,7 @@ func (t *Table) countStarts(slot uint32, grant *grantBatch) {
 		k = t.keys.add(activeKey{hash: wholeGroup, group: group})
 	}
 	key := t.keys.rows.Mut(k)
-	key.nextUs = max(key.nextUs, grant.startMs*1000-slackUs) + int64(grant.leases)*g.Rate.spacingUs()
+	key.nextUs = AfterStarts(key.nextUs, grant.startMs, int(grant.leases), g.Rate.spacingUs())
 	key.refundToken, g.startedSub = grant.token, slot
 	t.awaitStart(k)
 }
@@ -115,5 +137,5 @@ func (t *Table) RefundedGroupStart(slot uint32, queue uint16, offset uint64) (r 
 		return r, false
 	}
 	nextUs := t.keys.rows.At(k).nextUs - t.keyedGroups[group].Rate.spacingUs()
-	return codec.KeyStartRow{Group: group, Key: wholeGroup, NextUs: nextUs}, true
+	return GroupStartRow(group, nextUs), true
 }

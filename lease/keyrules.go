@@ -64,8 +64,13 @@ func (t *Table) HasKeyRules(group uint32) bool { return t.keyedGroups[group] != 
 
 // HasRates reports whether a group, or one of its keys, has a rate.
 func (t *Table) HasRates(group uint32) bool {
+	return t.StartSpacingUs(group) != 0 || t.HasKeyRates(group)
+}
+
+// HasKeyRates reports whether a group limits the rate of any key.
+func (t *Table) HasKeyRates(group uint32) bool {
 	g := t.keyedGroups[group]
-	return g != nil && (g.Rate.Starts != 0 || g.Starts != NoLimit || g.numOwnRates > 0)
+	return g != nil && (g.Starts != NoLimit || g.numOwnRates > 0)
 }
 
 // HoldsDead reports whether a dead letter blocks its key in a group.

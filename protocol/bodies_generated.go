@@ -3472,6 +3472,10 @@ func (m *PopRequest) Append(dst []byte) []byte {
 	for i := range m.FilterTags {
 		dst = appendShort(dst, m.FilterTags[i])
 	}
+	if m.Prefetch == 0 {
+		return dst
+	}
+	dst = appendU16(dst, m.Prefetch)
 	return dst
 }
 
@@ -3494,6 +3498,15 @@ func (m *PopRequest) Decode(b []byte) error {
 	for i := range m.FilterTags {
 		r.entry("filter tags", i)
 		r.text("tag", MaxFieldBytes, &m.FilterTags[i])
+	}
+	r.list = ""
+	if len(r.b) == 0 {
+		m.Prefetch = 0
+	} else {
+		m.Prefetch = r.u16("prefetch")
+		if m.Prefetch == 0 {
+			r.fail(Invalid, "prefetch", 0, "is present but zero")
+		}
 	}
 	return r.done()
 }

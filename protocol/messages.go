@@ -210,7 +210,7 @@ const (
 // PopRequest leases messages to a session. With FlagCreate, the broker creates the topic if it is missing.
 //
 //wire:layout "POP request" Session Sequence StartTimeMs GroupVersion MaxBytes InvisibleMs AwaitMs Max Slot PreviousLost
-//wire:layout Start Topic:name FilterTags:max=MaxFilterTags,as=Tag
+//wire:layout Start Topic:name FilterTags:max=MaxFilterTags,as=Tag Prefetch:optional
 type PopRequest struct {
 	Session      uint64
 	Topic        string
@@ -225,7 +225,14 @@ type PopRequest struct {
 	Start        uint8
 	StartTimeMs  uint64
 	GroupVersion uint64
+	// Prefetch is how many of the Max messages would wait for a handler. The client must start or release those within
+	// MaxPrefetchWaitMs. The field needs version 2.
+	Prefetch uint16
 }
+
+// MaxPrefetchWaitMs is how long a client may keep a prefetched message of a group with key rules before it starts or
+// releases it.
+const MaxPrefetchWaitMs = 80
 
 // LeaseRow is one message of a POP answer.
 type LeaseRow struct {

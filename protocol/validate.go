@@ -102,6 +102,10 @@ func (m *PopRequest) ValidateWith(features uint64) error {
 	switch {
 	case m.Max == 0 || m.Max > MaxPopMessages:
 		return invalid(MaxPopMessages, "a pop of %d messages, 1 to %d are legal", m.Max, MaxPopMessages)
+	case m.Prefetch > m.Max:
+		return invalid(uint64(m.Max), "a pop of %d messages cannot prefetch %d", m.Max, m.Prefetch)
+	case m.Prefetch == m.Max && m.AwaitMs > 0:
+		return invalid(0, "a pop that only prefetches cannot wait")
 	case m.MaxBytes > MaxPopBytes:
 		return invalid(MaxPopBytes, "a pop of %d bytes, limit %d", m.MaxBytes, MaxPopBytes)
 	case m.AwaitMs > MaxAwaitMs:

@@ -70,6 +70,9 @@ func TestValidatePop(t *testing.T) {
 		Slot: MaxPopSlot, Sequence: 1, PreviousLost: true, Start: StartLatest, FilterTags: sixteen("tag"),
 	})
 	wantValid(t, "shortest lease", valid(func(m *PopRequest) { m.InvisibleMs = MinInvisibleMs }))
+	wantValid(t, "only a prefetch", valid(func(m *PopRequest) { m.Prefetch = 1 }))
+	wantRefusal(t, "prefetch", valid(func(m *PopRequest) { m.Prefetch = 2 }), Invalid, 1)
+	wantRefusal(t, "a waiting prefetch", valid(func(m *PopRequest) { m.Prefetch, m.AwaitMs = 1, 1 }), Invalid, 0)
 	wantRefusal(t, "max 0", valid(func(m *PopRequest) { m.Max = 0 }), Invalid, MaxPopMessages)
 	wantRefusal(t, "max", valid(func(m *PopRequest) { m.Max = MaxPopMessages + 1 }), Invalid, MaxPopMessages)
 	wantRefusal(t, "bytes", valid(func(m *PopRequest) { m.MaxBytes = MaxPopBytes + 1 }), Invalid, MaxPopBytes)

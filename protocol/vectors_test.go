@@ -322,6 +322,7 @@ func vectors() []vector {
 			Session: session, Topic: "orders", FilterTags: []string{"paid", "refund"}, Max: 32, MaxBytes: 1 << 19, InvisibleMs: 30_000, AwaitMs: 20_000,
 			Slot: 3, PreviousLost: true, Sequence: 9, Start: StartLatest, StartTimeMs: 1_700_000_000_000, GroupVersion: 12,
 		}).with(FlagCreate, 0),
+		request("POP", OpPop, &PopRequest{Session: session, Topic: "orders", Max: 32, Prefetch: 24}).of("a prefetched part"),
 		answer("POP", OpPop, &PopAnswer{Leased: 3, Waiting: 4, Rows: []LeaseRow{
 			{RecordOffset: 0, RecordLength: uint32(len(record)), Token: vectorEpoch<<32 | 11, Attempt: 2, RemainingMs: 29_990, RenewalsLeft: 3, Failures: 1, Expiries: 2, SessionLosses: 3, BudgetMs: 21_570_000, Receipt: receipt, Checkpoint: []byte("row 512")},
 			{RecordOffset: 0, RecordLength: uint32(len(record)), Token: vectorEpoch<<32 | 11, Attempt: 1, RemainingMs: 29_990, RenewalsLeft: UnlimitedRenewals, Receipt: countingBytes(0x20, ReceiptBytes)},

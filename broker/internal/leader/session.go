@@ -202,7 +202,7 @@ func (ss *sessions) keyUseOf(group uint32, features uint64) protocol.KeyUse {
 	case features&protocol.FeatureUnratedKeys == 0 || ss.State.Leases.HasRates(group):
 		return protocol.KeysUsed
 	case ss.State.Leases.IsFair(group):
-		// A quick key's prefetched jobs would count as leased. A slow key would get as many, and so take every handler.
+		// A fair group has to know which jobs are prefetched; see prefetch.go.
 		return protocol.KeysUsed
 	}
 	return protocol.KeysUnrated

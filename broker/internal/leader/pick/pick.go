@@ -67,6 +67,9 @@ type Terms struct {
 	MaxJobs  int // in the answer
 	MaxBytes int // of the answer's records; the first job always fits
 	Record   RecordSize
+	// IdleKeysLast is how many jobs at the end of a full answer must each be the only leased job of their key. It
+	// needs Fair.
+	IdleKeysLast int
 }
 
 // RecordSize bounds one grant record, and with it the work in one hold of the journal lock.

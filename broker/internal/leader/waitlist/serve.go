@@ -10,7 +10,7 @@ const (
 	Granted      Outcome = iota
 	Refused              // the pop has a refusal, and must be answered
 	Nothing              // no ordinary pop of the subscription can get a job now
-	Passed               // this pop gets nothing because of a suspect, but the next one may
+	Passed               // a suspect waits or this pop only prefetches, so it gets nothing, but the next one may
 	SessionBusy          // its session can take no job now, for example because it runs a suspect
 	SessionFull          // its session is at its lease limit
 	OutputFull           // its connection has too much unsent output; see List.AwaitOutput
