@@ -125,6 +125,14 @@ var messageReaders = []struct {
 			return len(a.Rows) == 1 && a.Rows[0].Key == "order"
 		})
 	}},
+	{"list of blocked keys", func(_ *readCase, c *conn) {
+		c.take(c.limited("g", protocol.GroupRules{Ordered: true}), 3)
+	}, func(_ *readCase, c *conn) string {
+		var a protocol.ListBlockedKeysAnswer
+		return c.outcome(protocol.OpListBlockedKeys, &protocol.ListBlockedKeysRequest{Max: 1, Group: "g"}, &a, func() bool {
+			return len(a.Rows) == 1 && a.Rows[0].Key == "order"
+		})
+	}},
 	{"name of a task", killJobs, func(_ *readCase, c *conn) string {
 		rows, _ := c.tasks()
 		return map[bool]string{true: "read", false: "absent"}[rows["charge"].Dead == 1]

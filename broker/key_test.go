@@ -3,6 +3,7 @@ package broker
 import (
 	"fmt"
 	"log/slog"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -442,5 +443,58 @@ func TestAGroupThatBecomesOrderedSortsTheReturnedJobsOfAKey(t *testing.T) {
 		got, receipts := c.take(s, 3)
 		r.want(got, want)
 		c.ack(s, receipts[0])
+	}
+}
+
+func TestBlockedKeysNameWhatBlocksThem(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, nil)
+	c, s := r.keyed(protocol.GroupRules{
+		Ordered: true, OnDead: protocol.OnDeadHold, BackOff: protocol.BackOffFixed, BackOffMinMs: 3000,
+	})
+	pause := &protocol.SetKeyLimitRequest{Group: "g", Key: "paused", PerSecond: protocol.UnlimitedPerKey}
+	c.ok(protocol.OpSetKeyLimit, 0, pause, nil)
+	c.sendKeys("leased", "retrying", "dead", "ready", "free", "paused", "leased", "retrying", "dead", "ready", "ready", "dead", "dead")
+	_, receipts := c.take(s, 20)
+	c.change(s, protocol.ChangeEntry{Receipt: receipts[1], Ordinal: 1, Cause: protocol.CauseFailed, Reason: "busy"})
+	c.change(s, protocol.ChangeEntry{Receipt: receipts[2], Ordinal: 1, Cause: protocol.CauseReject, Reason: "invalid"})
+	c.ack(s, receipts[3])
+	type row struct {
+		blocked uint64
+		cause   protocol.BlockCause
+		hasJob  bool
+		failure string
+	}
+	want := map[string]row{
+		"leased": {1, protocol.BlockedByLeased, true, ""}, "retrying": {1, protocol.BlockedByRetrying, true, "busy"},
+		"dead": {3, protocol.BlockedByDead, true, "invalid"}, "ready": {1, protocol.BlockedByReady, true, ""},
+		"paused": {1, protocol.BlockedByPause, false, ""},
+	}
+	list := func(request protocol.ListBlockedKeysRequest) (a protocol.ListBlockedKeysAnswer) {
+		request.Group = "g"
+		c.ok(protocol.OpListBlockedKeys, 0, &request, &a)
+		return a
+	}
+	r.again(func(what string) {
+		c = r.dial()
+		got, numRows := map[string]row{}, 0
+		for from, more := uint32(0), true; more; more = from != 0 {
+			page := list(protocol.ListBlockedKeysRequest{From: from, Max: 2})
+			for _, k := range page.Rows {
+				got[k.Key] = row{k.Blocked, k.Cause, k.MessageID != [16]byte{}, k.Error}
+			}
+			from, numRows = page.Next, numRows+len(page.Rows)
+		}
+		if !maps.Equal(got, want) || numRows != len(want) {
+			t.Errorf("%s: %d rows with the keys %v, want %v", what, numRows, got, want)
+		}
+	})
+	if a := list(protocol.ListBlockedKeysRequest{Largest: true, Max: 1}); a.Total != 5 || len(a.Rows) != 1 || a.Rows[0].Key != "dead" {
+		t.Errorf("the largest key: %+v, want dead, of 5", a)
+	}
+	for key, wantRows := range map[string]int{"retrying": 1, "free": 0, "unknown": 0} {
+		if a := list(protocol.ListBlockedKeysRequest{Max: 1, Key: key}); len(a.Rows) != wantRows {
+			t.Errorf("the key %s has the rows %+v, want %d", key, a.Rows, wantRows)
+		}
 	}
 }

@@ -103,7 +103,8 @@ func TestWaitingCountsAsTime(t *testing.T) {
 // A request of a few bytes holds a page of the state until its worker comes to it.
 func TestListsThatWaitForAWorkerAreBounded(t *testing.T) {
 	for code, request := range map[protocol.Opcode]protocol.Body{
-		protocol.OpListKeys: &protocol.NameRequest{Name: "g"}, protocol.OpListBacklog: &protocol.ListBacklogRequest{},
+		protocol.OpListBlockedKeys: &protocol.ListBlockedKeysRequest{Max: 1, Group: "g"},
+		protocol.OpListKeys:        &protocol.NameRequest{Name: "g"}, protocol.OpListBacklog: &protocol.ListBacklogRequest{},
 	} {
 		r := newRig(t, nil)
 		c, _ := r.keyed(protocol.GroupRules{})

@@ -137,6 +137,7 @@ func TestRightsOfEveryRequest(t *testing.T) {
 		protocol.OpResetGroup:      {&protocol.ResetGroupRequest{Group: "billing", Topic: "orders"}, "manage group:billing"},
 		protocol.OpSetFilter:       {&protocol.SetFilterRequest{Group: "billing", Topic: "orders"}, "manage group:billing"},
 		protocol.OpSubscribe:       {&protocol.SubscribeRequest{Group: "billing", Topic: "orders"}, "manage group:billing"},
+		protocol.OpListBlockedKeys: {&protocol.ListBlockedKeysRequest{Max: 1, Group: "billing"}, "look group:billing"},
 		protocol.OpListKeys:        {&protocol.NameRequest{Name: "billing"}, "look group:billing"},
 		protocol.OpPutRules:        {&protocol.PutRulesRequest{Name: "billing"}, "manage group:billing"},
 		protocol.OpHandBack:        {&protocol.HandBackRequest{Subject: protocol.SubjectRules, Group: "billing"}, "manage group:billing"},

@@ -1720,6 +1720,69 @@ func (m *ListBacklogRequest) Decode(b []byte) error {
 }
 
 // Append appends the encoded body to dst.
+func (m *ListBlockedKeysAnswer) Append(dst []byte) []byte {
+	dst = appendU32(dst, m.Total)
+	dst = appendU32(dst, m.Next)
+	dst = appendCount(dst, len(m.Rows))
+	for i := range m.Rows {
+		x := &m.Rows[i]
+		dst = appendU64(dst, x.Blocked)
+		dst = appendU32(dst, x.Leased)
+		dst = append(dst, uint8(x.Cause))
+		dst = appendShort(dst, x.Key)
+		dst = append(dst, x.MessageID[:]...)
+		dst = appendU16(dst, x.Attempts)
+		dst = appendU64(dst, x.LeftMs)
+		dst = appendShort(dst, x.Tag)
+		dst = appendText(dst, x.Error)
+	}
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *ListBlockedKeysAnswer) Decode(b []byte) error {
+	r := reader{b: b, body: "LIST_BLOCKED_KEYS answer"}
+	m.Total = r.u32("total")
+	m.Next = r.u32("next")
+	m.Rows = resize(m.Rows, r.count("rows", 42, MaxBlockedKeys))
+	for i := range m.Rows {
+		r.entry("rows", i)
+		x := &m.Rows[i]
+		x.Blocked = r.u64("blocked")
+		x.Leased = r.u32("leased")
+		x.Cause = BlockCause(r.u8("cause"))
+		r.text("key", MaxFieldBytes, &x.Key)
+		copy(x.MessageID[:], r.take("message id", 16))
+		x.Attempts = r.u16("attempts")
+		x.LeftMs = r.u64("left ms")
+		r.text("tag", MaxFieldBytes, &x.Tag)
+		r.text("error", MaxFieldBytes, &x.Error)
+	}
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
+func (m *ListBlockedKeysRequest) Append(dst []byte) []byte {
+	dst = appendBool(dst, m.Largest)
+	dst = appendU32(dst, m.From)
+	dst = appendU16(dst, m.Max)
+	dst = appendShort(dst, m.Group)
+	dst = appendShort(dst, m.Key)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *ListBlockedKeysRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "LIST_BLOCKED_KEYS request"}
+	m.Largest = r.bool("largest")
+	m.From = r.u32("from")
+	m.Max = r.u16("max")
+	r.text("group", MaxWireNameBytes, &m.Group)
+	r.text("key", MaxFieldBytes, &m.Key)
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
 func (m *ListDeadAnswer) Append(dst []byte) []byte {
 	dst = appendU64(dst, m.Dead)
 	dst = appendBool(dst, m.More)

@@ -109,6 +109,8 @@ const (
 	OpDeclareTasks Opcode = 0x78
 	OpListTasks    Opcode = 0x79
 
+	OpListBlockedKeys Opcode = 0x7b
+
 	OpOpenWill Opcode = 0x7d
 	OpWill     Opcode = 0x7e
 

@@ -110,6 +110,7 @@ var opcodeTable = [256]opcodeRow{
 	OpGiveUpQueues:    {name: "GIVE_UP_QUEUES", traits: writes | keepsAlive},
 	OpReportStalled:   {name: "REPORT_STALLED", traits: ofSession | repeatable | unthrottled},
 	OpDeclareTasks:    {name: "DECLARE_TASKS", traits: ofSession | repeatable | unthrottled},
+	OpListBlockedKeys: {name: "LIST_BLOCKED_KEYS", traits: repeatable | lookup | listAnswer},
 	OpListTasks:       {name: "LIST_TASKS", traits: repeatable | lookup | listAnswer},
 	OpListStalled:     {name: "LIST_STALLED", traits: repeatable | listAnswer},
 	OpPrepareStop:     {name: "PREPARE_STOP", action: "broker drain"},

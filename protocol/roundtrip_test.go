@@ -19,6 +19,7 @@ func bodies() []Body {
 		&ShowGroupAnswer{}, &MeasureGroupAnswer{}, &ShowDemandAnswer{}, &SetKeyLimitRequest{}, &PrepareStopRequest{}, &ListKeysAnswer{}, &StatsAnswer{}, &ErrorBody{}, &SessionEnded{},
 		&RecallRequest{}, &RescheduleRequest{}, &DelayAnswer{}, &ListDelayedRequest{}, &ListDelayedAnswer{}, &ListBacklogRequest{}, &ListBacklogAnswer{},
 		&FindMessageRequest{}, &FindMessageAnswer{}, &ReportStalledRequest{}, &ReportStalledAnswer{},
+		&ListBlockedKeysRequest{}, &ListBlockedKeysAnswer{},
 		&PeekDelayedRequest{}, &PeekDelayedAnswer{},
 		&Schedule{}, &PutScheduleAnswer{}, &ListSchedulesRequest{}, &ListSchedulesAnswer{},
 		&ChangeScheduleRequest{}, &ChangeScheduleAnswer{},

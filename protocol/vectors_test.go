@@ -719,6 +719,14 @@ func vectors() []vector {
 		answer("LIST_KEYS", OpListKeys, &ListKeysAnswer{Rows: []KeyRow{
 			{Running: 20, Waiting: 1000, Own: true, MostAtOnce: 21, PerSecond: 22, Key: "customer 7"}, {Waiting: 1, MostAtOnce: 5, PerSecond: UnlimitedPerKey, Key: "c"},
 		}}),
+		request("LIST_BLOCKED_KEYS", OpListBlockedKeys, &ListBlockedKeysRequest{Largest: true, Max: 200, Group: "billing"}),
+		answer("LIST_BLOCKED_KEYS", OpListBlockedKeys, &ListBlockedKeysAnswer{Total: 2, Rows: []BlockedKey{
+			{
+				Blocked: 2, Cause: BlockedByRetrying, Key: "customer 7",
+				MessageID: [16]byte{1, 2, 3}, Attempts: 4, LeftMs: 9000, Tag: "shop.charge", Error: "card declined",
+			},
+			{Blocked: 1, Leased: 3, Cause: BlockedByPause, Key: "c"},
+		}}),
 		request("JOIN_TOPIC", OpJoinTopic, &JoinTopicRequest{Session: session, Start: StartLatest, Topic: "orders", FilterTags: []string{"paid"}}),
 		answer("JOIN_TOPIC", OpJoinTopic, &JoinTopicAnswer{GroupVersion: 12, Queues: 8, Members: 3, Own: []OwnedQueue{{Queue: 2, Claim: 5<<32 | 7, Offset: 41}, {3, 29_000, 5<<32 | 8, 812}}}),
 		request("GIVE_UP_QUEUES", OpGiveUpQueues, &GiveUpQueuesRequest{Session: session, Topic: "orders", Queues: []ClaimedQueue{{3, 5<<32 | 8}}}),

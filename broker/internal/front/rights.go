@@ -210,10 +210,11 @@ func rights() map[protocol.Opcode]func(*leader.Request) request.Right {
 			r := o.Args.(*protocol.SetFilterRequest)
 			return request.Right{Action: manageOrLook(r.DryRun), Of: group, Name: r.Group}
 		},
-		protocol.OpSetKeyLimit:   named(manage, group, func(r *protocol.SetKeyLimitRequest) string { return r.Group }),
-		protocol.OpSubscribe:     named(manage, group, func(r *protocol.SubscribeRequest) string { return r.Group }),
-		protocol.OpNoteBroadcast: named(consume, topic, func(r *protocol.NameRequest) string { return r.Name }),
-		protocol.OpListKeys:      named(look, group, func(r *protocol.NameRequest) string { return r.Name }),
+		protocol.OpSetKeyLimit:     named(manage, group, func(r *protocol.SetKeyLimitRequest) string { return r.Group }),
+		protocol.OpSubscribe:       named(manage, group, func(r *protocol.SubscribeRequest) string { return r.Group }),
+		protocol.OpNoteBroadcast:   named(consume, topic, func(r *protocol.NameRequest) string { return r.Name }),
+		protocol.OpListBlockedKeys: named(look, group, func(r *protocol.ListBlockedKeysRequest) string { return r.Group }),
+		protocol.OpListKeys:        named(look, group, func(r *protocol.NameRequest) string { return r.Name }),
 
 		// The handlers also check the topic of a schedule that exists.
 		protocol.OpPutSchedule: named(manage, topic, func(r *schedules.Put) string { return r.Topic }),

@@ -3,9 +3,7 @@ package query
 import (
 	"cmp"
 	"slices"
-	"time"
 
-	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
@@ -63,33 +61,24 @@ func roundToSeconds(a *protocol.ListKeysAnswer) {
 func (qs *Queries) keysOf(group uint32, names map[uint64]string, user *access.User) (a protocol.ListKeysAnswer) {
 	var own, others []waitingKey
 	byWaiting := func(x, y waitingKey) int { return cmp.Compare(y.Waiting, x.Waiting) }
-	var rest node.Rest
-	for from := uint32(1); from != 0 && qs.Ctx.Err() == nil; {
-		held := func() time.Duration {
-			qs.Lock()
-			defer qs.Unlock()
-			began := time.Now()
-			from = qs.State.Leases.EachKey(group, from, keysSlice, func(k *lease.KeyInfo) {
-				if _, named := names[k.Hash]; named {
-					own = append(own, waitingKey{KeyInfo: *k})
-				} else if k.Waiting > 0 {
-					others = append(others, waitingKey{KeyInfo: *k})
-				}
-			})
-			slices.SortFunc(others, byWaiting)
-			others = others[:min(len(others), protocol.MaxListedKeys)]
-			if from == 0 {
-				for i := range others {
-					qs.findOne(&others[i])
-					others[i].hidden = !qs.seesTopicOf(user, others[i].Sub)
-				}
+	qs.scanInSlices(1, func(from uint32) (next uint32) {
+		next = qs.State.Leases.EachKey(group, from, keysSlice, func(k *lease.KeyInfo) {
+			if _, named := names[k.Hash]; named {
+				own = append(own, waitingKey{KeyInfo: *k})
+			} else if k.Waiting > 0 {
+				others = append(others, waitingKey{KeyInfo: *k})
 			}
-			return time.Since(began)
-		}()
-		if from != 0 {
-			rest.Take(held, qs.Sleep)
+		})
+		slices.SortFunc(others, byWaiting)
+		others = others[:min(len(others), protocol.MaxListedKeys)]
+		if next == 0 {
+			for i := range others {
+				qs.findOne(&others[i])
+				others[i].hidden = !qs.seesTopicOf(user, others[i].Sub)
+			}
 		}
-	}
+		return next
+	})
 	busy := map[uint64]bool{}
 	for i := range own {
 		busy[own[i].Hash] = true
@@ -151,7 +140,12 @@ func (qs *Queries) readKey(k *waitingKey) string {
 	if k.topic == 0 {
 		return ""
 	}
-	m, err := qs.Messages.Record(state.MessageName{Topic: k.topic, Queue: k.Queue, Offset: k.Offset}, k.entry)
+	return qs.orderKeyOf(state.MessageName{Topic: k.topic, Queue: k.Queue, Offset: k.Offset}, k.entry)
+}
+
+// orderKeyOf reads the order key of a message, or returns "". entry may be zero. It runs without the lock.
+func (qs *Queries) orderKeyOf(name state.MessageName, entry consumequeue.Entry) string {
+	m, err := qs.Messages.Record(name, entry)
 	var v codec.View
 	if err != nil || v.Parse(m.Payload()) != nil {
 		return ""

@@ -118,30 +118,38 @@ func (p *openPage) collectQueue(sub *lease.Sub, at protocol.DeadMark) {
 
 // addRow adds an open message, unless the request asks for another kind of error.
 func (p *openPage) addRow(sub *lease.Sub, q uint16, offset uint64, l *lease.Look, nowMs int64) {
+	x := p.qs.openRowOf(sub, q, offset, l, nowMs, p.withReasons)
+	if p.r.Suspended {
+		x.suspendedMs = p.qs.DelayNowMs() - (nowMs - l.SinceMs)
+		x.awaited, x.leftMs = p.qs.AwaitedStep(codec.JobPlace{Sub: sub.ID, Queue: q, Offset: offset})
+	}
+	if print := p.r.Page.Print; print == 0 || print == x.Note.Print {
+		p.rows = append(p.rows, x)
+	}
+}
+
+// openRowOf returns what the state knows of an unfinished message. See openPage for withReasons. It needs the lock.
+func (qs *Queries) openRowOf(
+	sub *lease.Sub, q uint16, offset uint64, l *lease.Look, nowMs int64, withReasons bool,
+) openRow {
 	x := openRow{unreached: l.Progress == lease.NotReached}
 	d := lease.DeadLetter{
 		Offset: offset, Token: l.Token, Attempts: l.Attempts, Failures: l.Failures, Expiries: l.Expiries, Losses: l.Losses,
 	}
 	if l.Progress == lease.Waiting && l.After == lease.CausePostponed { // the note is that of an earlier attempt
-		x.postponedMs = p.qs.DelayNowMs() - (nowMs - l.SinceMs)
-		if p.withReasons {
-			reason := p.qs.Reasons.Of(sub.ID, q, offset, l.Token)
+		x.postponedMs = qs.DelayNowMs() - (nowMs - l.SinceMs)
+		if withReasons {
+			reason := qs.Reasons.Of(sub.ID, q, offset, l.Token)
 			x.reason, d.Note.Print = reason.Text, reason.Print
 		}
 	} else if l.Known {
-		d.Note = p.qs.State.Leases.NoteAt(sub.Slot, q, offset)
+		d.Note = qs.State.Leases.NoteAt(sub.Slot, q, offset)
 	}
 	if l.IsRetrying(nowMs) {
 		x.leftMs = uint64(l.AtMs - nowMs)
 	}
-	if p.r.Suspended {
-		x.suspendedMs = p.qs.DelayNowMs() - (nowMs - l.SinceMs)
-		x.awaited, x.leftMs = p.qs.AwaitedStep(codec.JobPlace{Sub: sub.ID, Queue: q, Offset: offset})
-	}
-	if print := p.r.Page.Print; print == 0 || print == d.Note.Print {
-		x.MessageRow = p.qs.RowOf(sub, q, d)
-		p.rows = append(p.rows, x)
-	}
+	x.MessageRow = qs.RowOf(sub, q, d)
+	return x
 }
 
 // fill adds the rows that match to the answer. It runs without the lock.

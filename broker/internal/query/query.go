@@ -80,6 +80,7 @@ func (qs *Queries) Handlers() map[protocol.Opcode]request.Handler {
 		protocol.OpFindDelayed:     request.Handle(qs.findDelayed),
 		protocol.OpPeekDelayed:     request.Handle(qs.peekDelayed),
 		protocol.OpListKeys:        request.Handle(qs.listKeys),
+		protocol.OpListBlockedKeys: request.Handle(qs.listBlockedKeys),
 		protocol.OpListActions:     request.Handle(qs.listActions),
 		protocol.OpQueryOffset:     alone(request.Handle(qs.queryOffset)),
 		protocol.OpListLeases:      alone(request.Handle(qs.listLeases)),
