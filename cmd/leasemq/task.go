@@ -108,7 +108,7 @@ func taskList(a *app) *cobra.Command {
 		Short:   "List the jobs, failures and run times of each task",
 		Long: `Lists each task, which is the tag of a message. A line below a task says since when it fails, why its
 jobs do not start, or how its schedule last ran. Without --group, the command covers the groups that
-have recently run tasks, and those whose tasks wait for a worker or a resume.
+have recently run tasks, and those that have unfinished or dead jobs of tasks.
 
   READY to DEAD      current jobs; ">=" marks a count that stopped at 100,000 jobs of the group
   DONE to POSTPONED  attempts of the last hour; FAILED includes expired leases, and an attempt is
@@ -123,7 +123,7 @@ The counts of attempts and the times start again after a restart or a change of 
 			if err != nil {
 				return err
 			}
-			lines, began, err := readTasks(ctx, a, c, scope, topic, waiting.stoppedGroups())
+			lines, began, err := readTasks(ctx, a, c, scope, topic, waiting.withJobs)
 			if err != nil {
 				return err
 			}
@@ -147,10 +147,10 @@ The counts of attempts and the times start again after a restart or a change of 
 	return c
 }
 
-// readTasks returns the tasks of the groups in a scope, and when the broker began to count. stopped lists the groups that
-// can have jobs of tasks although the broker has counted no attempt.
+// readTasks returns the tasks of the groups in a scope, and when the broker began to count. withJobs lists the groups
+// that can have jobs of tasks although the broker has counted no attempt.
 func readTasks(
-	ctx context.Context, a *app, c *client.Client, scope groupScope, topic string, stopped []string,
+	ctx context.Context, a *app, c *client.Client, scope groupScope, topic string, withJobs []string,
 ) (lines []taskLine, began time.Time, err error) {
 	groups := []string{string(scope)}
 	if scope.all() {
@@ -162,11 +162,11 @@ func readTasks(
 		for i := range all.Tasks {
 			groups = append(groups, all.Tasks[i].Group)
 		}
-		stopped = slices.DeleteFunc(stopped, func(group string) bool { return slices.Contains(groups, group) })
-		if len(stopped) > maxStoppedGroups {
-			a.note("%s with jobs that cannot start are not listed; choose a --group", counted(len(stopped)-maxStoppedGroups, "more group"))
+		withJobs = slices.DeleteFunc(withJobs, func(group string) bool { return slices.Contains(groups, group) })
+		if n := len(withJobs) - maxIdleGroups; n > 0 {
+			a.note("%s with jobs but no recent attempts are not listed; choose a --group", counted(n, "more group"))
 		}
-		groups = append(groups, stopped[:min(len(stopped), maxStoppedGroups)]...)
+		groups = append(groups, withJobs[:min(len(withJobs), maxIdleGroups)]...)
 		slices.Sort(groups)
 	}
 	schedules, err := c.Schedules(ctx, topic)
@@ -181,7 +181,7 @@ func readTasks(
 		} else if err != nil {
 			return nil, began, err
 		}
-		if scope.all() && slices.Contains(stopped, group) && !slices.ContainsFunc(list.Tasks, hasTag) {
+		if scope.all() && slices.Contains(withJobs, group) && !slices.ContainsFunc(list.Tasks, hasTag) {
 			continue
 		}
 		for i := range list.Tasks {
@@ -259,13 +259,14 @@ func taskTime(t client.TaskTimes, d time.Duration) string {
 	return shownTime(d)
 }
 
-// maxStoppedGroups limits the groups without attempts whose jobs "task list" has the broker count.
-const maxStoppedGroups = 20
+// maxIdleGroups limits the groups without attempts whose jobs "task list" has the broker count.
+const maxIdleGroups = 20
 
 // waitingWork holds the reasons that keep all tasks of a group or a topic from starting.
 type waitingWork struct {
-	holdups map[string][]summary.Holdup // by group
-	unread  string                      // a topic of tasks that has messages but no group, or empty
+	holdups  map[string][]summary.Holdup // by group
+	withJobs []string                    // the groups that have unfinished or dead jobs
+	unread   string                      // a topic of tasks that has messages but no group, or empty
 }
 
 func readWaitingWork(ctx context.Context, a *app, c *client.Client, scope groupScope, topic string) (*waitingWork, error) {
@@ -279,6 +280,9 @@ func readWaitingWork(ctx context.Context, a *app, c *client.Client, scope groupS
 	}
 	w, work := &waitingWork{holdups: map[string][]summary.Holdup{}}, summary.ByGroup(backlog)
 	for _, g := range groups {
+		if summary.HasJobsToCount(work[g.Name]) {
+			w.withJobs = append(w.withJobs, g.Name)
+		}
 		if holdups := summary.Holdups(work[g.Name]); len(holdups) > 0 && !work[g.Name].Assigned {
 			w.holdups[g.Name] = holdups
 		}
@@ -289,14 +293,6 @@ func readWaitingWork(ctx context.Context, a *app, c *client.Client, scope groupS
 		}
 	}
 	return w, nil
-}
-
-// stoppedGroups returns the groups that have ready jobs but are paused or have no worker, sorted.
-func (w *waitingWork) stoppedGroups() []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(w.holdups)), func(group string) bool {
-		cause := w.holdups[group][0].Cause
-		return cause != "paused" && cause != "no_consumers"
-	})
 }
 
 // note says what holds up the groups that have lines.

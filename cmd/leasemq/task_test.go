@@ -96,6 +96,25 @@ func TestTaskListSaysWhyNoJobStarts(t *testing.T) {
 	})
 }
 
+func TestTaskListHasALeasedTaskAfterARestart(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		at(t, b, "{}", "send", "--topic", "videos", "--tag", "render")
+		s, err := dial(t, b).Register(t.Context(), "videos", client.RegisterOptions{Create: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := s.Pop(t.Context(), client.PopOptions{Topic: "videos", Await: time.Second, Invisible: time.Hour}); err != nil {
+			t.Fatal(err)
+		}
+		b.stop()
+		b.start()
+		if out := at(t, b, "", "task", "list").stdout; !regexp.MustCompile(`videos +render +0 +1 `).MatchString(out) {
+			t.Errorf("want the leased job of render:\n%s", out)
+		}
+	})
+}
+
 func TestTaskListTimesAndDatesAnOutage(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		b := newBroker(t)

@@ -123,3 +123,9 @@ func TroubledTasks(ctx context.Context, c *client.Client, group string) (failing
 	})
 	return failing, unknown, nil
 }
+
+// HasJobsToCount reports whether a group has unfinished or dead jobs that a list of tasks would count. After a restart,
+// the broker knows the tasks of these jobs only if it is asked to count them. x is a result of ByGroup, or nil.
+func HasJobsToCount(x *client.Backlog) bool {
+	return x != nil && !x.Assigned && x.Ready+x.ForKeys+x.Leased+x.Waiting+x.Suspended+x.Dead > 0
+}
