@@ -41,7 +41,7 @@ leases, consumers and dead letters, and ? to list the keys. The command changes 
   FAILED/S  attempts per second that failed, expired or lost their consumer; shown once there were some
   CONS      number of connected consumers, or "paused" or "stalled"
 
-A line above the table names the unread topics: they have messages, and no group is bound to them.
+A line above the table names the unread topics: they have messages, but no group and no limit.
 The line HELD UP names what keeps ready or blocked jobs from starting, such as suspects or a rate.
 In a cluster, another line names the leader and the nodes that have a problem.
 

@@ -6,7 +6,6 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 // StateName returns the name that people see for a state that the broker reports. The broker reports ready, retrying
@@ -43,13 +42,6 @@ func StateOf(
 		return "blocked"
 	}
 	return "ready"
-}
-
-// Blocks reports whether a key has blocked jobs. In a fair group, the jobs of a key below its limits are ready.
-func Blocks(k *client.Key, rules *protocol.GroupRules) bool {
-	limited := k.Limit.PerSecond != client.NoKeyLimit ||
-		k.Limit.Running != client.NoKeyLimit && int(k.Running) >= k.Limit.Running
-	return k.Waiting > 0 && (limited || !rules.Fair)
 }
 
 // ViewOf returns the result and the output of a message in a group. The view is empty if there can be neither, because

@@ -10,7 +10,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// UnreadTopic is a topic that has messages and no group. The broker keeps these messages for its first group.
+// UnreadTopic is a topic that has messages, no group and no limit. The broker keeps these messages for its first
+// group, however long that takes.
 type UnreadTopic struct {
 	Topic    string `json:"topic"`
 	Messages uint64 `json:"messages"` // stored or delayed
@@ -29,8 +30,15 @@ func Unread(ctx context.Context, c *client.Client, backlog []client.Backlog) (un
 	if len(delayed) == 0 {
 		return nil, nil
 	}
+	limits, err := c.TopicLimits(ctx)
+	if err != nil {
+		return nil, err
+	}
 	topics, err := c.ListTopics(ctx)
 	for _, t := range topics {
+		if l := limits[t.ID]; l.MaxAge > 0 || l.MaxBytes > 0 {
+			continue
+		}
 		if n, ok := delayed[t.Name]; ok && n+t.Messages > 0 {
 			unread = append(unread, UnreadTopic{t.Name, n + t.Messages})
 		}

@@ -36,7 +36,7 @@ var delayedFields = []string{"due", "key", "task", "tag", "id"}
 type delayedQuery struct {
 	from, until time.Time // bounds of the due time; zero for no bound
 	key, tag    string
-	words       []string // in lower case; each is a part of the key, the tag or the unique key
+	words       []string // in lower case; each is a part of the key, the tag or the unique key, or of the ID
 	id          string
 	search      func(client.DelayedID) bool // nil unless the filter is read as a search
 }
@@ -76,17 +76,23 @@ func readDelayedQuery(text string, now time.Time) (d delayedQuery, err error) {
 	return d, err
 }
 
+// minIDPart is how long a word must be to match a part of an ID. A number such as 17 occurs in many IDs by chance.
+const minIDPart = 8
+
 // fits reports whether a message has the key, the tag and all words of the query, and matches its search.
 func (d *delayedQuery) fits(m *admin.DelayedInfo) bool {
 	shown := strings.ToLower(m.Key + "\n" + m.Tag + "\n" + m.UniqueKey)
-	return (d.key == "" || m.Key == d.key) && (d.tag == "" || m.Tag == d.tag) &&
-		!slices.ContainsFunc(d.words, func(word string) bool { return !strings.Contains(shown, word) }) &&
+	isMissing := func(word string) bool {
+		return !strings.Contains(shown, word) && (len(word) < minIDPart || !strings.Contains(m.ID.String(), word))
+	}
+	return (d.key == "" || m.Key == d.key) && (d.tag == "" || m.Tag == d.tag) && !slices.ContainsFunc(d.words, isMissing) &&
 		(d.search == nil || d.search(m.ID))
 }
 
 // readMoment reads a time with timetext.Future or timetext.Past. A time without a zone is in UTC.
 func readMoment(parse func(string, time.Time) (time.Time, error), text string, now time.Time) (time.Time, error) {
-	if at, err := parse(strings.TrimPrefix(strings.TrimSpace(text), "at "), now.UTC()); err == nil {
+	bare := strings.TrimSuffix(strings.TrimPrefix(strings.TrimSpace(text), "at "), "(UTC)") // as the page's examples have it
+	if at, err := parse(bare, now.UTC()); err == nil {
 		return at, nil
 	}
 	return time.Time{}, badRequest{fmt.Errorf("%q: a time like 2h or 2026-12-24T15:00 (UTC) is needed", text)}
@@ -132,11 +138,17 @@ func delayed(ctx context.Context, broker *client.Client, q url.Values) (any, err
 	if err != nil {
 		return nil, err
 	}
+	if _, err := parseMessageName(strings.TrimSpace(text)); len(rows) == 0 && err == nil {
+		// The message may be in another topic, or no longer delayed.
+		if found, err := delayedByID(ctx, broker, strings.TrimSpace(text)); err == nil {
+			return found, nil
+		}
+	}
 	if len(rows) == 0 && whole && terms != nil && q.Get("by") == "" && q.Get("behind") == "" {
 		return delayed(ctx, broker, url.Values{"topic": {topic}, "q": {text}, "by": {bySearch}})
 	}
-	chosen.Rows, chosen.Found = rows, len(rows)
-	return map[string]any{"topic": topic, "choices": topics, "pending": n[topic], "next": next, "whole": whole, "list": chosen}, nil
+	chosen.Rows, chosen.Found, chosen.More, chosen.Partial = rows, len(rows), whole && next != "", !whole
+	return map[string]any{"topic": topic, "choices": topics, "pending": n[topic], "next": next, "list": chosen}, nil
 }
 
 // nextDelayed reads up to pageRows messages that match query, after a mark. next is the mark for the following page, or
@@ -187,7 +199,8 @@ func delayedByID(ctx context.Context, broker *client.Client, text string) (any, 
 	}
 	chosen.Found = len(chosen.Rows)
 	return map[string]any{
-		"topic": m.Topic, "choices": []choice{{m.Topic, 1}}, "pending": count(len(chosen.Rows)), "whole": true, "state": m.State, "id": m.ID.String(), "list": chosen,
+		"topic": m.Topic, "choices": firstOf([]choice{{m.Topic, 1}}, 1), "pending": count(len(chosen.Rows)),
+		"state": m.State, "id": m.ID.String(), "list": chosen,
 	}, nil
 }
 
@@ -219,6 +232,10 @@ func reschedule(ctx context.Context, broker *client.Client, q url.Values) (any, 
 	}
 	if after < 0 || !at.IsZero() && time.Since(at) > time.Minute { // "now" and the current minute are no mistakes
 		return nil, badRequest{fmt.Errorf("%q is in the past. To deliver the message at once, write now", q.Get("when"))}
+	}
+	if after > client.MaxDelay || time.Until(at) > client.MaxDelay {
+		return nil, badRequest{fmt.Errorf("%q is too far ahead. A message can be delayed for at most %d days",
+			q.Get("when"), client.MaxDelay/(24*time.Hour))}
 	}
 	r, err := broker.Reschedule(ctx, q.Get("topic"), name, after, at)
 	if err != nil {

@@ -32,10 +32,8 @@ type kindRow struct {
 	Last   time.Time `json:"last,omitzero"` // the latest next attempt
 }
 
-const (
-	maxKinds = 1000            // the most kinds of error that are counted separately
-	lookTime = 5 * time.Second // the time limit for scanning a long list
-)
+// maxKinds is the most kinds of error that are counted separately.
+const maxKinds = 1000
 
 // failedJobs is a list of dead letters or of retrying jobs. Both have the same pages and filters.
 type failedJobs struct {
@@ -184,25 +182,25 @@ func (of *failedJobs) kinds(
 	if err != nil && !errors.Is(err, client.ErrTopicNotFound) {
 		return nil, err
 	}
-	rows := make([]kindRow, len(found))
+	rows, unlisted := make([]kindRow, len(found)), looked
 	for i, k := range found {
+		unlisted -= k.Count
 		rows[i] = kindRow{
 			string(k.Kind), k.Task(), k.Tag, k.AnyTag, count(k.Count), k.Oldest.UTC(), k.Newest.UTC(), cmp.Or(k.Error, string(k.End)),
 			of.nextAt(k.FirstIn), of.nextAt(k.LastIn),
 		}
 	}
-	kinds, err := choose(rows, url.Values{"sort": q["sort"], "down": q["down"]})
+	kinds, err := choose(rows, orderOf(q))
 	kinds.Fields = of.fields
 	total, whole := of.total(sum), time.Since(began) <= lookTime
+	kinds.More, kinds.Partial = unlisted > 0, !whole
 	if query.Filter != nil {
-		kinds.By, kinds.Partial = bySearch, !whole
+		kinds.By = bySearch
 	}
 	if whole && query == (client.DeadQuery{}) {
 		total = looked
 	}
-	return map[string]any{
-		"total": count(total), "paused": sum.Paused, "looked": count(looked), "whole": whole, "list": kinds,
-	}, err
+	return map[string]any{"total": count(total), "paused": sum.Paused, "list": kinds}, err
 }
 
 type letterRow struct {
@@ -220,7 +218,7 @@ type letterRow struct {
 	Next     time.Time `json:"next,omitzero"` // only for a retrying job
 }
 
-// each lists single jobs of a group: those with one kind of error, or all.
+// each lists single jobs of a group: those with one kind of error, or all. By default, the newest failure comes first.
 func (of *failedJobs) each(
 	ctx context.Context, broker *client.Client, group string, q url.Values,
 ) (map[string]any, error) {
@@ -228,28 +226,19 @@ func (of *failedJobs) each(
 	if err != nil {
 		return nil, err
 	}
-	rows, more, began := []letterRow{}, false, time.Now()
-	for x, err := range of.jobs(ctx, broker, group, query) {
-		if errors.Is(err, client.ErrTopicNotFound) {
-			break
-		}
-		if err != nil {
-			return nil, err
-		}
-		if more = len(rows) == pageRows || time.Since(began) > lookTime; more {
-			break
-		}
-		rows = append(rows, letterRow{
+	began := time.Now()
+	all := rowsOf(of.jobs(ctx, broker, group, query), func(x *summary.Job) letterRow {
+		return letterRow{
 			x.ID.String(), x.Topic, x.Key, x.Tag, x.Error, string(x.End), x.DiedAt.UTC(), x.Attempts, x.ConsumerID,
 			x.Queue, x.Offset, of.nextAt(x.NextIn),
-		})
-	}
-	chosen, err := choose(rows, url.Values{"sort": q["sort"], "down": q["down"]})
+		}
+	})
+	chosen, err := chooseFrom(all, withOrder(orderOf(q), "died", true))
 	chosen.Fields = of.fields
 	if query.Filter != nil {
 		chosen.By, chosen.Partial = bySearch, time.Since(began) > lookTime
 	}
-	return map[string]any{"list": chosen, "more": more}, err
+	return map[string]any{"list": chosen}, err
 }
 
 // bulkCall changes the jobs that a request selects, or counts them in a dry run.

@@ -4,16 +4,12 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-	"net/url"
 	"reflect"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
-
-	"golang.org/x/text/collate"
-	"golang.org/x/text/language"
 
 	"github.com/leasemq/leasemq/internal/text/timetext"
 )
@@ -175,70 +171,4 @@ func numberOf(v reflect.Value) float64 {
 		return v.Float()
 	}
 	return math.NaN()
-}
-
-// list is the page of a list that is shown.
-type list[T any] struct {
-	Rows   []T      `json:"rows"`
-	Found  int      `json:"found"`  // the total number of matching rows
-	Fields []string `json:"fields"` // the fields that a filter can use
-	// By is bySearch if the filter was read as a search. Partial says that this search ran out of time.
-	By      string `json:"by,omitempty"`
-	Partial bool   `json:"partial,omitempty"`
-}
-
-// pageRows is the maximum number of rows that a list shows. More would be slow to render and too many to read.
-const pageRows = 200
-
-// choose filters and sorts rows, and returns the first pageRows. The parameter "q" is the filter, "sort" names the
-// field to sort by, and "down" reverses the order.
-func choose[T any](rows []T, q url.Values) (chosen list[T], err error) {
-	f, err := readFilter(q.Get("q"), reflect.TypeFor[T]())
-	if err != nil {
-		return chosen, err
-	}
-	kept := make([]T, 0, min(len(rows), pageRows))
-	for i := range rows {
-		if f.fits(reflect.ValueOf(&rows[i]).Elem()) {
-			kept = append(kept, rows[i])
-		}
-	}
-	for _, c := range f.columns {
-		chosen.Fields = append(chosen.Fields, c.name)
-		if c.name == q.Get("sort") {
-			sortRows(kept, c.index, q.Get("down") != "")
-		}
-	}
-	chosen.Found, chosen.Rows = len(kept), slices.Clip(kept[:min(len(kept), pageRows)])
-	return chosen, nil
-}
-
-// sortRows sorts rows by a field. Strings are in natural order, with job-9 before job-10.
-func sortRows[T any](rows []T, field int, down bool) {
-	type keyed struct {
-		text   []byte
-		number float64
-		row    T
-	}
-	order := collate.New(language.Und, collate.Numeric)
-	var buffer collate.Buffer
-	keys := make([]keyed, len(rows))
-	for i := range rows {
-		keys[i].row = rows[i]
-		if v := reflect.ValueOf(&rows[i]).Elem().Field(field); v.Kind() == reflect.String {
-			keys[i].text = order.KeyFromString(&buffer, v.String())
-		} else {
-			keys[i].number = numberOf(v)
-		}
-	}
-	slices.SortStableFunc(keys, func(a, b keyed) int {
-		c := cmp.Or(slices.Compare(a.text, b.text), cmp.Compare(a.number, b.number))
-		if down {
-			return -c
-		}
-		return c
-	})
-	for i := range keys {
-		rows[i] = keys[i].row
-	}
 }

@@ -62,7 +62,6 @@ func group(ctx context.Context, broker *client.Client, q url.Values) (any, error
 	if err != nil {
 		return nil, err
 	}
-	found := len(members)
 	done, err := actionsOn(ctx, broker, admin.ActionFilter{Group: name}, func(*actionRow) bool { return true })
 	if err != nil {
 		return nil, err
@@ -113,7 +112,7 @@ func group(ctx context.Context, broker *client.Client, q url.Values) (any, error
 	return map[string]any{
 		"keys": keys, "task_findings": troubled,
 		"summary": row, "findings": findingsOf(rows), "charts": charts, "job_times": jobTimes(&measures.Work),
-		"list": read, "queues": queues, "members": members[:min(found, pageRows)], "members_found": found, "settings": settings, "actions": done,
+		"list": read, "queues": queues, "members": firstOf(members, pageRows), "settings": settings, "actions": done,
 		"redelivered": redelivered(&measures.Redelivered), "measured_s": measures.Since.Seconds(), "advice": adviceFor(info, measures, members),
 		"paused": info.Rules.PauseMs != 0, "pause_left_s": pauseLeft(info.Rules.PauseMs),
 	}, nil

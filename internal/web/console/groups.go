@@ -220,8 +220,8 @@ const maxChoices = 100
 
 // choices returns up to maxChoices names, largest count first, and the selected name, which is wanted or else the first
 // one. The list always includes the selected name.
-func choices(n map[string]count, wanted string) (chosen string, most []choice) {
-	most = make([]choice, 0, len(n))
+func choices(n map[string]count, wanted string) (chosen string, menu list[choice]) {
+	most := make([]choice, 0, len(n))
 	for name, n := range n {
 		most = append(most, choice{name, n})
 	}
@@ -234,7 +234,7 @@ func choices(n map[string]count, wanted string) (chosen string, most []choice) {
 	if chosen != "" && !slices.ContainsFunc(most, func(c choice) bool { return c.Name == chosen }) {
 		most = append(most, choice{chosen, n[chosen]})
 	}
-	return chosen, most
+	return chosen, list[choice]{Rows: most, Found: max(len(n), len(most))}
 }
 
 // ofGroup returns an answerer that calls ask for the group in the request. If the request names none, it picks the

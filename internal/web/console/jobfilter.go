@@ -1,11 +1,11 @@
 package console
 
 import (
+	"cmp"
 	"context"
+	"iter"
 	"net/url"
-	"reflect"
 	"slices"
-	"time"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/jobsearch"
@@ -27,46 +27,47 @@ type listedJob interface {
 	locate() (topic string, queue int, offset count, shown string)
 }
 
-// chooseJobs is choose for a list of jobs.
-func chooseJobs[T listedJob](ctx context.Context, broker *client.Client, rows []T, q url.Values) (list[T], error) {
-	chosen, err := choose(rows, q)
+// chooseJobs is chooseFrom for a list of jobs. It reads the list a second time if the filter is a search.
+func chooseJobs[T listedJob](
+	ctx context.Context, broker *client.Client, all iter.Seq2[T, error], q url.Values,
+) (list[T], error) {
+	chosen, err := chooseFrom(all, q)
 	if err != nil || chosen.Found > 0 {
 		return chosen, err
 	}
-	return searchJobs(ctx, broker, rows, q)
+	found, terms := newSearchBuilder[T](q, chosen.Fields)
+	if terms == nil {
+		return chosen, nil
+	}
+	chosen, err = found.read(all, func(row *T) bool {
+		if !found.fits(row) {
+			return false
+		}
+		topic, queue, offset, shown := (*row).locate()
+		m := peekAt(ctx, broker, topic, queue, uint64(offset))
+		return m != nil && terms.Selects(m, shown)
+	})
+	return chosen, cmp.Or(err, ctx.Err())
 }
 
-// searchJobs is chooseJobs for a filter that has selected no row. It reads messages for at most lookTime.
-func searchJobs[T listedJob](ctx context.Context, broker *client.Client, rows []T, q url.Values) (list[T], error) {
-	none, _ := choose([]T{}, nil)
-	fields := slices.Clone(none.Fields)
-	for _, name := range none.Fields {
+// newSearchBuilder reads a valid filter as a search. The builder has the terms about the given fields of a row, and terms
+// has the others. terms is nil if the filter cannot or must not be a search.
+func newSearchBuilder[T any](q url.Values, fields []string) (b *listBuilder[T], terms *jobsearch.Filter) {
+	names := slices.Clone(fields)
+	for _, name := range fields {
 		if alias, ok := stateNames[name]; ok {
-			fields = append(fields, alias)
+			names = append(names, alias)
 		}
 	}
-	terms, rest := jobsearch.NewFilter(q.Get("q"), fields)
-	f, err := readFilter(rest, reflect.TypeFor[T]())
-	if terms == nil || err != nil || q.Get("by") == byRow {
-		return none, err
+	terms, rest := jobsearch.NewFilter(q.Get("q"), names)
+	ofRows := orderOf(q)
+	ofRows.Set("q", rest)
+	b, err := newListBuilder[T](ofRows)
+	if err != nil || q.Get("by") == byRow {
+		return b, nil
 	}
-	var found []T
-	began, partial := time.Now(), false
-	for _, row := range rows {
-		if partial = time.Since(began) > lookTime; partial {
-			break
-		}
-		if !f.fits(reflect.ValueOf(row)) {
-			continue
-		}
-		topic, queue, offset, shown := row.locate()
-		if m := peekAt(ctx, broker, topic, queue, uint64(offset)); m != nil && terms.Selects(m, shown) {
-			found = append(found, row)
-		}
-	}
-	chosen, _ := choose(found, url.Values{"sort": q["sort"], "down": q["down"]})
-	chosen.By, chosen.Partial = bySearch, partial
-	return chosen, ctx.Err()
+	b.chosen.By = bySearch
+	return b, terms
 }
 
 // peekAt returns the message at an offset, or nil if it is gone, damaged or hidden from the user.

@@ -1,14 +1,8 @@
 package console
 
 import (
-	"cmp"
 	"context"
-	"errors"
-	"iter"
 	"net/url"
-	"reflect"
-	"slices"
-	"time"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/admin"
@@ -46,83 +40,22 @@ func (r leaseRow) locate() (string, int, count, string) {
 	return r.Topic, r.Queue, r.Offset, r.Consumer + "\n" + r.Error + "\n" + r.Progress
 }
 
-// leases lists the leases of a group, oldest first.
+// leases lists the leases of a group, by default the oldest first.
 func leases(ctx context.Context, broker *client.Client, group string, q url.Values) (map[string]any, error) {
-	f, err := readFilter(q.Get("q"), reflect.TypeFor[leaseRow]())
-	if err != nil {
-		return nil, err
-	}
 	total, err := plumbing.CountLeases(ctx, broker, group, "")
 	if err != nil {
 		return nil, err
 	}
-	query := admin.LeaseQuery{Sort: admin.LeasesByHeld, Max: pageRows}
-	if len(f.terms) > 0 {
-		query = admin.LeaseQuery{}
+	var query admin.LeaseQuery
+	if isPlain(q) {
+		query = admin.LeaseQuery{Sort: admin.LeasesByHeld, Max: pageRows}
 	}
-	began := time.Now()
-	rows, found, whole, err := longestHeld(admin.Leases(ctx, broker, group, query), &f, func() bool { return time.Since(began) > lookTime })
-	if err != nil {
-		return nil, err
+	all := rowsOf(admin.Leases(ctx, broker, group, query), leaseRowOf)
+	chosen, err := chooseJobs(ctx, broker, all, withOrder(q, "held", true))
+	if isPlain(q) && chosen.Found == pageRows {
+		chosen.Found = max(int(total), pageRows)
 	}
-	if len(f.terms) == 0 {
-		found = int(total)
-	}
-	chosen, err := choose(rows, url.Values{"sort": q["sort"], "down": q["down"]})
-	chosen.Found = found
-	if found == 0 && total > 0 && whole && q.Get("by") != byRow {
-		chosen, err = searchLeases(ctx, broker, group, q)
-	}
-	return map[string]any{"total": count(total), "whole": whole, "list": chosen}, err
-}
-
-// maxSearchedLeases is for how many leases a filter reads the messages.
-const maxSearchedLeases = 5000
-
-func searchLeases(ctx context.Context, broker *client.Client, group string, q url.Values) (list[leaseRow], error) {
-	var rows []leaseRow
-	for x, err := range admin.Leases(ctx, broker, group, admin.LeaseQuery{}) {
-		if err != nil {
-			return list[leaseRow]{}, err
-		}
-		if rows = append(rows, leaseRowOf(x)); len(rows) > maxSearchedLeases {
-			break
-		}
-	}
-	slices.SortStableFunc(rows, func(a, b leaseRow) int { return cmp.Compare(b.HeldS, a.HeldS) })
-	chosen, err := searchJobs(ctx, broker, rows, q)
-	chosen.Partial = chosen.Partial || chosen.By == bySearch && len(rows) > maxSearchedLeases
-	return chosen, err
-}
-
-// longestHeld returns the pageRows oldest leases that match f, and the total number of matches. It stops early, with
-// whole set to false, once enough returns true.
-func longestHeld(all iter.Seq2[*admin.Lease, error], f *filter, enough func() bool) (rows []leaseRow, found int, whole bool, err error) {
-	cut := func() {
-		slices.SortStableFunc(rows, func(a, b leaseRow) int { return cmp.Compare(b.HeldS, a.HeldS) })
-		rows = rows[:min(len(rows), pageRows)]
-	}
-	whole = true
-	for x, err := range all {
-		if errors.Is(err, client.ErrTopicNotFound) {
-			break
-		}
-		if err != nil {
-			return nil, 0, false, err
-		}
-		row := leaseRowOf(x)
-		if f.fits(reflect.ValueOf(&row).Elem()) {
-			if found, rows = found+1, append(rows, row); len(rows) >= 4*pageRows {
-				cut()
-			}
-		}
-		if enough() {
-			whole = false
-			break
-		}
-	}
-	cut()
-	return rows, found, whole, nil
+	return map[string]any{"total": count(total), "list": chosen}, err
 }
 
 type sessionRow struct {

@@ -48,46 +48,44 @@ func actionLog(ctx context.Context, broker *client.Client, q url.Values) (any, e
 	if err != nil {
 		return nil, err
 	}
-	rows, more, err := findActions(ctx, broker, admin.ActionFilter{}, pageRows, func(row *actionRow) bool { return f.fits(reflect.ValueOf(row).Elem()) })
-	if err != nil {
-		return nil, err
-	}
-	chosen, err := choose(rows, url.Values{})
-	return map[string]any{"list": chosen, "more": more}, err
+	fits := func(row *actionRow) bool { return f.fits(reflect.ValueOf(row).Elem()) }
+	found, err := findActions(ctx, broker, admin.ActionFilter{}, pageRows, fits)
+	return map[string]any{"list": found}, err
 }
 
-// findActions returns up to most of the newest actions for which fits returns true. more is set if there may be others.
+// findActions returns up to most of the newest actions for which fits returns true.
 func findActions(
 	ctx context.Context, broker *client.Client, filter admin.ActionFilter, most int, fits func(*actionRow) bool,
-) (rows []actionRow, more bool, err error) {
-	rows = []actionRow{}
-	began := time.Now()
-	for x, err := range admin.Actions(ctx, broker, filter) {
-		if err != nil {
-			return nil, false, err
-		}
-		if len(rows) == most || time.Since(began) > lookTime {
-			return rows, true, nil
-		}
-		if row := actionRowOf(x); fits(&row) {
-			rows = append(rows, row)
+) (list[actionRow], error) {
+	b, _ := newListBuilder[actionRow](nil) // only a filter can be invalid
+	untilFull := func(yield func(*admin.Action, error) bool) {
+		for x, err := range admin.Actions(ctx, broker, filter) {
+			if !yield(x, err) || b.chosen.Found > most {
+				return
+			}
 		}
 	}
-	return rows, false, nil
+	found, err := b.read(rowsOf(untilFull, actionRowOf), fits)
+	if found.Found > most {
+		found.Rows, found.Found, found.More = found.Rows[:most], most, true
+	}
+	return found, err
 }
 
 // actionsOn returns the newest matching actions for the page of a group or a message. It returns none if the user may
 // not see the action log.
-func actionsOn(ctx context.Context, broker *client.Client, filter admin.ActionFilter, fits func(*actionRow) bool) ([]actionRow, error) {
-	rows, _, err := findActions(ctx, broker, filter, maxShownActions, fits)
+func actionsOn(
+	ctx context.Context, broker *client.Client, filter admin.ActionFilter, fits func(*actionRow) bool,
+) (list[actionRow], error) {
+	found, err := findActions(ctx, broker, filter, maxShownActions, fits)
 	if errors.Is(err, client.ErrNotAllowed) {
-		return []actionRow{}, nil
+		return list[actionRow]{Rows: []actionRow{}}, nil
 	}
-	return rows, err
+	return found, err
 }
 
 // actionsOnMessage returns the actions whose log entries name the message.
-func actionsOnMessage(ctx context.Context, broker *client.Client, m *client.MessageStatus) ([]actionRow, error) {
+func actionsOnMessage(ctx context.Context, broker *client.Client, m *client.MessageStatus) (list[actionRow], error) {
 	place := fmt.Sprintf("%d/%d", m.Queue, m.Offset)
 	sinceSent := admin.ActionFilter{Topic: m.Topic, Within: max(time.Since(m.BornAt), 0) + time.Minute}
 	return actionsOn(ctx, broker, sinceSent, func(row *actionRow) bool {

@@ -137,6 +137,16 @@ func (l *logins) endAll() {
 	}
 }
 
+// SetLoginIdle changes how long an unused log-in lasts, from now on. Tests use it.
+func (c *Console) SetLoginIdle(idle time.Duration) {
+	c.logins.mu.Lock()
+	defer c.logins.mu.Unlock()
+	c.logins.idle = idle
+	for _, x := range c.logins.byHash {
+		x.idle.Reset(idle)
+	}
+}
+
 // BeginLogin counts an attempt to log in against the console's limits on concurrent attempts, so that another port of
 // the broker gives a guesser no further tries. It returns false if there are too many. Otherwise the caller must call
 // end when the broker has answered. All such attempts from one address count as those of one user.

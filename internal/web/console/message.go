@@ -53,7 +53,8 @@ type jobRow struct {
 	FailuresBeforeRetry int  `json:"failures_before_retry,omitempty"` // in Attempts, but not in Failures
 	messagejson.LastRun
 
-	Steps *stepsAnswer `json:"steps,omitempty"`
+	Steps     *stepsAnswer `json:"steps,omitempty"`
+	BlockedBy *keyRow      `json:"blocked_by,omitempty"` // the order key of a blocked job
 }
 
 func (r *jobRow) lastError() string {
@@ -92,7 +93,7 @@ type messageAnswer struct {
 	Groups       []jobRow          `json:"groups"`
 	HiddenGroups int               `json:"hidden_groups,omitempty"` // further readers that the user may not see
 	// Actions are the administrative actions on the message.
-	Actions []actionRow `json:"actions"`
+	Actions list[actionRow] `json:"actions"`
 }
 
 // The page shows this many bytes of a body or a result, and of a job's output.
@@ -170,6 +171,9 @@ func jobRowOf(
 		if rules, err := clienthook.Of(broker).GroupRules(ctx, g.Group); err == nil {
 			x.MaxFailures = rules.MaxFailures
 		}
+	}
+	if x.Shown == "blocked" && stored != nil {
+		x.BlockedBy, _ = blockedKey(ctx, broker, g.Group, stored.OrderKey()) // the rest of the page is useful without it
 	}
 	view := summary.ViewOf(ctx, broker, m, g)
 	if x.ResultLost = view.ResultLost; view.HasResult {

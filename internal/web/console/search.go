@@ -189,11 +189,8 @@ func matchRowOf(ctx context.Context, broker *client.Client, m *client.MessageSta
 	return row
 }
 
-// addKeyMatches adds the older messages of a topic to rows if the filter has a term key:K. covered is nil without such a
-// term.
-func addKeyMatches(
-	ctx context.Context, broker *client.Client, q url.Values, rows []storedRow,
-) (all []storedRow, covered *coverage, err error) {
+// keyMatches searches a topic for a key if the filter has a term key:K. covered is nil without such a term.
+func keyMatches(ctx context.Context, broker *client.Client, q url.Values) (rows []storedRow, covered *coverage, err error) {
 	key := ""
 	splitFilter(q.Get("q"), func(name string) bool { return name == "key" }, func(name, value string) {
 		if name == "key" && len(value) <= protocol.MaxFieldBytes {
@@ -205,8 +202,7 @@ func addKeyMatches(
 	}
 	query := jobsearch.Query{Topic: q.Get("topic"), Keys: []string{key}}
 	searched, err := findMatches(ctx, broker, query, timeOfSearch(q), func(m *client.MessageStatus) {
-		listed := slices.ContainsFunc(rows, func(row storedRow) bool { return row.ID == m.ID.String() })
-		if stored := storedMessage(ctx, broker, m); stored != nil && !listed {
+		if stored := storedMessage(ctx, broker, m); stored != nil {
 			rows = append(rows, storedRowOf(m.Topic, m.Queue, stored))
 		}
 	}, nil)

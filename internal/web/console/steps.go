@@ -220,26 +220,16 @@ func (r suspendedRow) locate() (string, int, count, string) {
 	return r.Topic, r.Queue, r.Offset, r.Step
 }
 
-// maxSuspendedRows is how many suspended jobs a page reads, because it is refreshed.
-const maxSuspendedRows = 5000
+func suspendedRowOf(x *client.SuspendedJob) suspendedRow {
+	return suspendedRow{
+		x.ID.String(), x.Topic, x.Tag, x.Step, x.Kind.String(), summary.WaitsFor(x.Kind, cmp.Or(x.Signal, x.Step)),
+		x.SuspendedAt.UTC(), x.Left.Seconds(), x.Queue, count(x.Offset),
+	}
+}
 
 // suspended lists the suspended jobs of a group, by default those that have waited longest first.
 func suspended(ctx context.Context, broker *client.Client, group string, q url.Values) (map[string]any, error) {
-	var rows []suspendedRow
-	partial := false
-	for x, err := range broker.SuspendedJobs(ctx, group, client.SuspendedQuery{Topic: q.Get("topic")}) {
-		if err != nil {
-			return nil, err
-		}
-		if partial = len(rows) == maxSuspendedRows; partial {
-			break
-		}
-		rows = append(rows, suspendedRow{
-			x.ID.String(), x.Topic, x.Tag, x.Step, x.Kind.String(), summary.WaitsFor(x.Kind, cmp.Or(x.Signal, x.Step)), x.SuspendedAt.UTC(), x.Left.Seconds(),
-			x.Queue, count(x.Offset),
-		})
-	}
-	slices.SortStableFunc(rows, func(a, b suspendedRow) int { return a.Since.Compare(b.Since) })
-	chosen, err := chooseJobs(ctx, broker, rows, q)
-	return map[string]any{"list": chosen, "read": len(rows), "partial": partial}, err
+	all := broker.SuspendedJobs(ctx, group, client.SuspendedQuery{Topic: q.Get("topic")})
+	chosen, err := chooseJobs(ctx, broker, rowsOf(all, suspendedRowOf), withOrder(q, "since", false))
+	return map[string]any{"list": chosen}, err
 }

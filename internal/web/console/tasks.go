@@ -11,6 +11,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/summary"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 type taskRow struct {
@@ -118,15 +119,25 @@ func tasks(ctx context.Context, broker *client.Client, q url.Values) (any, error
 	}
 	var rows []taskRow
 	shown := map[string]bool{query.Group: true}
+	numTasks, omitted := map[string]count{}, false
 	for _, list := range lists {
+		omitted = omitted || list.Omitted > 0
 		for i := range list.Tasks {
-			rows, shown[list.Tasks[i].Group] = append(rows, taskRowOf(&list.Tasks[i], list, schedules)), true
+			x := &list.Tasks[i]
+			rows, shown[x.Group] = append(rows, taskRowOf(x, list, schedules)), true
+			numTasks[x.Group] += countIf(x.Name != "", 1)
 		}
+	}
+	for group, n := range numTasks {
+		groups.numTasks[group] = max(groups.numTasks[group], n)
 	}
 	slices.SortStableFunc(rows, func(a, b taskRow) int {
 		return cmp.Or(summary.Severity(b.Notes)-summary.Severity(a.Notes), cmp.Compare(countIf(a.Tag == "", 1), countIf(b.Tag == "", 1)))
 	})
 	chosen, err := choose(rows, q)
+	chosen.Partial = omitted
+	workers := firstOf(found.Workers, pageRows)
+	workers.More = len(found.Workers) == protocol.MaxTaskWorkers
 	done := []doneRow{}
 	for _, x := range found.Done {
 		done = append(done, doneRow{x.ID.String(), rows[0].Topic, x.DoneAt.UTC(), x.Ran.Seconds()})
@@ -135,7 +146,7 @@ func tasks(ctx context.Context, broker *client.Client, q url.Values) (any, error
 	return map[string]any{
 		"group": query.Group, "choices": offered, "list": chosen, "findings": groups.holdups(shown), "uncounted": groups.uncounted,
 		"began": found.Began.UTC(), "counted_s": found.Now.Sub(found.Began).Seconds(), "at_least": atLeastOf(found),
-		"done": done, "workers": append([]string{}, found.Workers...),
+		"done": done, "workers": workers,
 	}, err
 }
 
@@ -144,6 +155,7 @@ type taskGroups struct {
 	recent    *client.TaskList // the tasks with recent attempts or workers
 	numTasks  map[string]count // of those, for every group
 	rows      []groupRow
+	work      map[string]*client.Backlog
 	uncounted int // the groups whose jobs countAll had no time for
 }
 
@@ -156,10 +168,10 @@ func readTaskGroups(ctx context.Context, broker *client.Client) (*taskGroups, er
 	if err != nil {
 		return nil, err
 	}
-	g, work := &taskGroups{numTasks: map[string]count{}}, summary.ByGroup(backlog)
+	g := &taskGroups{numTasks: map[string]count{}, work: summary.ByGroup(backlog)}
 	for _, x := range summaries {
 		row := groupRow{Group: x.Name, Consumers: int(x.Sessions)}
-		row.setWork(work[x.Name], client.FailedAttempts{})
+		row.setWork(g.work[x.Name], client.FailedAttempts{})
 		g.rows, g.numTasks[x.Name] = append(g.rows, row), 0
 	}
 	if g.recent, err = broker.Tasks(ctx, client.TaskQuery{}); err != nil {
@@ -190,7 +202,7 @@ func (g *taskGroups) countAll(ctx context.Context, broker *client.Client, query 
 	for _, r := range g.rows {
 		if g.numTasks[r.Group] > 0 {
 			left = append(left, r.Group)
-		} else if r.Failed+r.Retrying+r.Suspended > 0 || r.backlog() > 0 && (r.Consumers == 0 || r.Paused) {
+		} else if summary.HasJobsToCount(g.work[r.Group]) {
 			idle = append(idle, r)
 		}
 	}

@@ -203,7 +203,7 @@ func (b *tab) shows(text string) {
 // matches.
 func (b *tab) press(within, text string) {
 	b.t.Helper()
-	button := fmt.Sprintf("[...document.querySelectorAll(%q)].find((b) => b.textContent.trim() === %q)", within+" button", text)
+	button := fmt.Sprintf("[...document.querySelectorAll(%q)].find((b) => b.textContent.trim() === %q)", within+" button:not([aria-disabled])", text)
 	b.until(button)
 	b.do(button + ".focus()")
 	b.keys("\r")

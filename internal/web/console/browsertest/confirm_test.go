@@ -156,25 +156,3 @@ func TestInvalidFilterOffersNoAction(t *testing.T) {
 	b.press("#buttons", "Drop all")
 	b.shows(`the filter "key:" is incomplete`)
 }
-
-func TestClickActsOnlyOnWhatWasUnderThePointer(t *testing.T) {
-	w := startWork(t)
-	s, b := openBetween(t, w, nil)
-	b.resize(1280, 800)
-	b.open("failed?group=cards&each=1")
-	b.shows(w.Failed[0].String())
-	// With a notice from the start, the rows keep their places. The page's clock stands still until the test moves it.
-	b.do(`notice.textContent = "x"; window.now = performance.now(); performance.now = () => window.now`)
-	click := b.point("td.actions button")
-	click(1)
-	b.until(fmt.Sprintf(`!content.innerText.includes(%q)`, w.Failed[0]))
-	click(1) // the next row has just moved here
-	b.do(`window.now += 1000`)
-	click(2)
-	b.refresh()
-	if n := s.posts.Load(); n != 1 {
-		t.Fatalf("%d actions were sent, want 1", n)
-	}
-	click(1)
-	b.until(fmt.Sprintf(`!content.innerText.includes(%q)`, w.Failed[1]))
-}

@@ -21,7 +21,7 @@ func TestFilterOfDelayedMessagesAppliesAllTerms(t *testing.T) {
 	} {
 		b.open("delayed?topic=mails&q=" + url.QueryEscape(filter))
 		b.refresh()
-		if got := eval[[]string](b, `[...document.querySelectorAll("[data-title=key]")].map((td) => td.textContent)`); !slices.Equal(got, want) {
+		if got := eval[[]string](b, `[...document.querySelectorAll("td[data-title=key]")].map((td) => td.textContent)`); !slices.Equal(got, want) {
 			t.Errorf("%s lists %q, want %q", filter, got, want)
 		}
 	}
@@ -30,19 +30,37 @@ func TestFilterOfDelayedMessagesAppliesAllTerms(t *testing.T) {
 }
 
 func TestRescheduleRefusesThePastAndAcceptsItsExample(t *testing.T) {
-	b := openTab(t, startWork(t).URL)
+	w := startWork(t)
+	b := openTab(t, w.URL)
 	b.open("delayed")
 	b.press("td", "Reschedule")
 	const field = `document.querySelector("dialog[open] input")`
 	b.until(field)
-	example := regexp.MustCompile(`at [-\d]+ [:\d]+`).FindString(eval[string](b, "dialog.innerText"))
+	example := regexp.MustCompile(`at [-\d]+ [:\d]+ \(UTC\)`).FindString(eval[string](b, "dialog.innerText"))
 	b.do(field + `.value = "2017-12-24 15:00"`)
 	b.keys("\r")
 	b.until(`/in the past|is due/.test(document.body.innerText)`)
 	if !eval[bool](b, field+`?.value === "2017-12-24 15:00"`) {
 		t.Fatalf("the question is gone: %s", eval[string](b, "notice.innerText"))
 	}
+	b.do(field + `.value = "2999-01-01 15:00"`)
+	b.keys("\r")
+	b.shows("A message can be delayed for at most 365 days")
 	b.do(field + `.value = "` + example + `"`)
 	b.keys("\r")
-	b.shows("the message is due in")
+	b.shows("message " + w.Later.ID.String() + " (key later) is due in")
+}
+
+func TestFilterOfDelayedMessagesFindsTheShownID(t *testing.T) {
+	w := startWork(t)
+	send(w, client.Message{Topic: "payments", Key: "other", Delay: time.Hour})
+	send(w, client.Message{Topic: "mails", Delay: time.Hour})
+	b := openTab(t, w.URL)
+	id := w.Later.ID.String()
+	for _, query := range []string{"topic=payments&q=" + id, "topic=payments&q=" + id[1:], "topic=mails&q=" + id} {
+		b.show("delayed?" + query)
+		if got := b.column("key"); !slices.Equal(got, []string{"later"}) {
+			t.Errorf("%s lists the keys %q, want only later", query, got)
+		}
+	}
 }

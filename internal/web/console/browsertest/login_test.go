@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/chromedp/chromedp"
 
@@ -129,4 +130,58 @@ func TestUserIsOfferedOnlyAllowedButtons(t *testing.T) {
 	b.do(`[...document.querySelectorAll(".findings li")].find((x) => x.innerText.startsWith("Paused")).querySelector("a").click()`)
 	b.press("#actions", "Resume")
 	b.shows("cards is resumed")
+}
+
+// wantNoTraceOf waits for the login form, and fails if the address or a field has a text.
+func (b *tab) wantNoTraceOf(text string) {
+	b.t.Helper()
+	b.until(`!window.old && document.getElementById("login")`)
+	traces := eval[string](b, `location.href + [...document.querySelectorAll("input")].map((x) => x.value) + document.body.innerText`)
+	if strings.Contains(traces, text) {
+		b.t.Fatalf("the next user sees %q in: %s", text, traces)
+	}
+}
+
+func TestLogoutForgetsTheFilterAndTheSearch(t *testing.T) {
+	w := startWork(t)
+	w.AddUsers()
+	b := openTab(t, w.URL)
+	b.logIn("ada", "s3cret")
+	b.shows("payments")
+	b.open("failed?group=cards&q=elmstreet")
+	b.shows("no message matches")
+	b.open("search?text=elmstreet")
+	b.shows("No stored message matches")
+	b.do("window.old = true")
+	b.press("header", "log out ada")
+	b.wantNoTraceOf("elmstreet")
+
+	b.logIn("guest", "gu3st")
+	b.shows("log out guest")
+	b.do("history.back()")
+	b.shows("no such account")
+	if traces := eval[string](b, "location.href + filter.value"); strings.Contains(traces, "elmstreet") {
+		t.Errorf("Back leads to the filter of the previous user: %s", traces)
+	}
+}
+
+func TestLoginExpires(t *testing.T) {
+	w := startWork(t)
+	w.AddUsers()
+	b := openTab(t, w.URL)
+	b.logIn("ada", "s3cret")
+	b.show("failed?group=cards&each=1&q=account")
+	b.shows("onerror") // the payload, which is the page's last request
+
+	served := w.Console.(interface{ SetLoginIdle(time.Duration) })
+	served.SetLoginIdle(time.Millisecond)
+	b.until(`(fetch("api/rights").then((r) => { window.status401 ||= r.status === 401; }), window.status401)`)
+	served.SetLoginIdle(time.Hour)
+	b.do("window.old = true")
+	b.press("td", "Retry")
+	b.wantNoTraceOf("account")
+
+	b.logIn("ada", "s3cret")
+	b.shows("Dead letters of cards")
+	b.shows(w.Failed[2].String()) // it was not retried
 }

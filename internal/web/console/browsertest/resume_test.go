@@ -147,6 +147,8 @@ func TestAPersonReplacesASignalAndRetriesFromAStep(t *testing.T) {
 	b.shows("these steps: " + consoletest.Hostile + ", approved, charge, release.")
 	b.shows("must be sent again: approved.")
 	b.press("dialog", "Forget and retry")
+	b.shows("Retried the job")
+	b.release()
 	b.showsRow("retried from here")
 	j.pop()
 	if left, err := clienthook.Of(j.held).ListSteps(t.Context(), ""); err != nil || len(left.Steps) != 2 || left.Steps[0].Name != "check" || left.Rewinds != 1 {

@@ -51,6 +51,7 @@ func TestOutageInTheBrowser(t *testing.T) {
 		b.shows(fmt.Sprintf("retried %d messages of mail", inRow))
 		left -= inRow
 	}
+	b.press("#content", "2 gone")
 	b.shows("there are no retrying jobs")
 	b.open("")
 	b.until(row + ` && !` + row + `.querySelector(".bad")`)

@@ -25,6 +25,7 @@ func TestSchedulesPage(t *testing.T) {
 	b.press("#content", "Delete")
 	b.press("dialog", "Delete")
 	b.shows("schedule leap was deleted")
+	b.press("#content", "1 gone")
 	b.shows("no schedule matches")
 
 	b.press("main", "Create schedule")

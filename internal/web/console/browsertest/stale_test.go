@@ -51,3 +51,12 @@ func TestFailuresAreReportedWhileTheBrokerIsDown(t *testing.T) {
 	b.do(`dispatchEvent(new Event("renew"))`)
 	b.shows("Not found")
 }
+
+func TestPageShowsItsAgeWhileRefreshIsOff(t *testing.T) {
+	b := openTab(t, startWork(t).URL)
+	b.show("topics") // turns the refresh off
+	b.do(`Date.now = ((now) => () => now() + 10 * 60_000)(Date.now)`)
+	b.until(`/not refreshed since .*, 10 min ago/.test(document.body.innerText)`)
+	b.do(`document.getElementById("refresh").value = "5"`)
+	b.until(`!document.body.innerText.includes("not refreshed")`)
+}

@@ -24,7 +24,7 @@ func TestAPersonSignalsAJobAndFollowsItsChildren(t *testing.T) {
 	<-suspensions
 	b.do(`dispatchEvent(new Event("renew"))`)
 	b.shows("250 open")
-	b.shows("50 more")
+	b.shows("The list shows 200 of 250.")
 	b.do(`document.querySelector('.steps td.name a').click()`)
 	b.until(`document.querySelector('dd a[href$="` + id + `"]')`)
 }

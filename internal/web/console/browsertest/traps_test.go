@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"runtime"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -48,6 +49,7 @@ type between struct {
 	down    atomic.Bool // the API answers as a proxy does without its server
 	hangs   atomic.Bool // the API does not answer
 	posts   atomic.Int64
+	slow    sync.RWMutex // actions wait while it is locked
 }
 
 func (s *between) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -57,6 +59,8 @@ func (s *between) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if r.Method == http.MethodPost {
 		s.posts.Add(1)
+		s.slow.RLock()
+		defer s.slow.RUnlock()
 	}
 	if question && s.down.Load() {
 		http.Error(w, "Bad Gateway", http.StatusBadGateway)
@@ -105,7 +109,7 @@ func TestBigNumbersAreNotRounded(t *testing.T) {
 // The clock of the machine with the browser may be wrong, and that of the broker may have been put back.
 func TestNoTimeIsNegative(t *testing.T) {
 	row := object{"id": "x", "topic": "", "queue": 0, "offset": "0", "sent": time.Now().Add(time.Hour).UTC(), "key": "", "tag": ""}
-	answer := map[string]any{"queues": 1, "looked": 1, "unreadable": "0", "list": listOf(row), "unique": []any{}}
+	answer := map[string]any{"unreadable": "0", "list": listOf(row), "unique": []any{}}
 	w := startWork(t)
 	_, b := openBetween(t, w, map[string]any{"stored": answer})
 	b.open("topics?topic=payments")
@@ -181,7 +185,7 @@ func TestUnseenCharactersAreWrittenOut(t *testing.T) {
 	b.shows(`w\x1b[31m\u202egnp.exe\x85 ` + "\u05e9\u05dc\u05d5\u05dd")
 	b.shows(`a\x00b`)
 
-	body := map[string]any{"id": "x", "topic": "t", "sent": time.Now(), "state": "queued", "properties": map[string]string{}, "groups": []any{}, "actions": []any{}, "body": name, "bytes": len(name)}
+	body := map[string]any{"id": "x", "topic": "t", "sent": time.Now(), "state": "queued", "properties": map[string]string{}, "groups": []any{}, "actions": listOf(), "body": name, "bytes": len(name)}
 	_, b = openBetween(t, w, map[string]any{"message": body})
 	b.open("message?id=x")
 	b.until(fmt.Sprintf(`document.querySelector("pre")?.textContent === %q`, name))

@@ -74,12 +74,12 @@ async function answer(response) {
   return result;
 }
 
-// run does something, says what came of it, and shows the page anew.
-export async function run(what) {
+// run does something, says what came of it, and shows the page again. subject says what a failure is about.
+export async function run(what, subject) {
   try {
     say(await what());
   } catch (error) {
-    say(error.message, true);
+    say(subject ? `${subject}: ${error.message}` : error.message, true);
   }
   renew();
 }
@@ -89,29 +89,50 @@ export function confirmed(question, button, danger) {
   return asked(question, button, { danger });
 }
 
-// asked shows a question. The answer is what was written in the field or, without one, true; undefined: leave it.
-// With send, the answer is what send makes of the text. If that fails, the question stays open with the text.
-export function asked(question, button, { danger, field, value, send = (text) => text } = {}) {
+// openDialog shows a form, and calls onclose when the user has left it. It returns false instead if another dialog is
+// open, which the user has chosen while this one waited for the broker.
+export function openDialog(form, onclose) {
+  if (dialog.open) {
+    say("The previous request was dropped, because another dialog is open.", true);
+    return false;
+  }
+  dialog.replaceChildren(form);
+  // The close event of the previous dialog can arrive after this one has opened.
+  dialog.onclose = () => { if (!dialog.open) onclose?.(); };
+  dialog.showModal();
+  return true;
+}
+
+// submitDialog calls send for the form of a dialog, and closes the dialog if that succeeds. Otherwise the error goes into
+// the node problem. The user may leave the dialog meanwhile, so the error then becomes a notice about subject.
+export async function submitDialog(form, problem, subject, send) {
+  const isShown = () => dialog.open && dialog.contains(form);
+  try {
+    await send();
+    if (isShown()) dialog.close();
+  } catch (error) {
+    if (isShown()) problem.textContent = error.message;
+    else say(`${subject}: ${error.message}`, true);
+  }
+}
+
+// asked shows a question. The answer is what was written in the field or, without one, true. It is undefined if the user
+// leaves. With send, the answer is what send makes of the text. If that fails, the question stays open with the text.
+export function asked(question, button, { danger, field, value, subject = button, send = (text) => text } = {}) {
   return new Promise((resolve) => {
     const input = field && el("input", { value, autofocus: true, autocomplete: "off", required: true });
     const problem = el("p", { class: "bad", role: "alert" });
     const onsubmit = async (event) => {
       event.preventDefault();
-      try {
-        resolve(input ? await send(input.value) : true);
-        if (dialog.contains(form)) dialog.close();
-      } catch (error) {
-        problem.textContent = error.message;
-      }
+      let answer;
+      await submitDialog(form, problem, subject, async () => { answer = input ? await send(input.value) : true; });
+      if (answer !== undefined) resolve(answer);
     };
     const form = el("form", { onsubmit },
       el("p", { id: "question" }, question), input && [el("label", {}, field, " ", input), problem],
       el("div", { class: "bar" },
         el("button", { type: "button", autofocus: !input, onclick: () => dialog.close() }, "Back"),
         el("button", { class: danger ? "danger" : "main" }, button)));
-    dialog.replaceChildren(form);
-    // The close event of the previous question can arrive after this one has opened. After an answer this does nothing.
-    dialog.onclose = () => { if (!dialog.open) resolve(undefined); };
-    dialog.showModal();
+    if (!openDialog(form, () => resolve(undefined))) resolve(undefined);
   });
 }

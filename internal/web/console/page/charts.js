@@ -1,7 +1,7 @@
 // Charts of the last hour, drawn by uPlot. They outlive each refresh of the page, so that the cursor stays where it is.
 
 import { change } from "./place.js";
-import { el, number, perSecond, span } from "./show.js";
+import { el, number, perSecond, placeholderFor, span } from "./show.js";
 
 const height = 150;
 const minSpan = 120; // seconds on the time axis of a broker that has just started
@@ -37,7 +37,7 @@ export function charts(data, query) {
   }, text);
   const young = data.age_s[0] < data.span_s * 0.95;
   return el("section", { class: "history", "aria-label": "History" },
-    el("div", { class: "charts" }, made.map((chart) => chart.node)),
+    el("div", { class: "charts" }, made.map((chart) => placeholderFor(chart.node))),
     el("div", { class: "period" },
       young ? el("span", { class: "dim" }, `History began ${span(data.age_s[0])} ago`) : "",
       period("10 min", "10m"), period("1 hour", "")));
@@ -52,7 +52,7 @@ export function attemptChart(done, failed, counted) {
   const now = Date.now() / 1000, n = minutesOf(counted);
   const data = { age_s: Array.from({ length: n }, (_, i) => (n - 1 - i) * 60), done: done.slice(-n), failed: failed.slice(-n) };
   ofTask.show(data, now - data.age_s[0], now);
-  return el("div", { class: "charts" }, ofTask.node);
+  return el("div", { class: "charts" }, placeholderFor(ofTask.node));
 }
 
 // attemptBars is attemptChart for a table, with the failed attempts on top of the done ones.

@@ -3,12 +3,13 @@ import { el, number } from "./show.js";
 
 // chooser lets people choose one of the names, of which each has a number of something. The empty name stands for
 // all. others is what stays in the address beside the filter.
-export function chooser(what, names, chosen, others = {}) {
+export function chooser(what, { rows, found }, chosen, others = {}) {
   const choice = el("select", { "aria-label": what, onchange: () => {
     const [page, { q }] = place();
     choice.blur(); // what it offers is made anew
     location.hash = address(page, { ...others, [what]: choice.value, q });
-  } }, names.map(({ name, n }) => el("option", { value: name, selected: name === chosen }, name ? `${name} (${number(n)})` : `all ${what}s`)));
+  } }, rows.map(({ name, n }) => el("option", { value: name, selected: name === chosen }, name ? `${name} (${number(n)})` : `all ${what}s`)),
+  found > rows.length ? el("option", { disabled: true }, `${number(found - rows.length)} more: see ${what === "topic" ? "Topics" : "Overview"}`) : "");
   return choice;
 }
 

@@ -7,6 +7,7 @@ import { consumers } from "./consumers.js";
 import { delayed } from "./delayed.js";
 import { failed, retrying } from "./failed.js";
 import { searchNote, suggest } from "./filter.js";
+import { clickEnded, keepAim } from "./focus.js";
 import { group } from "./group.js";
 import { leases } from "./leases.js";
 import { message } from "./message.js";
@@ -20,7 +21,8 @@ import { topics } from "./topics.js";
 import { say } from "./notice.js";
 import { address, pin, place } from "./place.js";
 import { loadRights } from "./rights.js";
-import { el } from "./show.js";
+import { el, fillPlaceholders, span } from "./show.js";
+import { replaceContent } from "./steady.js";
 import "./settings.js";
 
 // A page gets its query and returns what it shows:
@@ -39,6 +41,7 @@ const pages = {
   tasks: { name: "Tasks", make: tasks },
   retrying: { name: "Retrying", make: retrying },
   failed: { name: "Dead letters", make: failed },
+  blocked: { name: "Blocked", make: blocked },
   leases: { name: "Leases", make: leases },
   consumers: { name: "Consumers", make: consumers },
   delayed: { name: "Delayed", make: delayed },
@@ -47,7 +50,6 @@ const pages = {
   actions: { name: "Actions", make: actions },
   cluster: { make: cluster },
   ready: { make: ready },
-  blocked: { make: blocked },
   suspended: { make: suspended },
   group: { make: group },
   message: { make: message },
@@ -61,16 +63,22 @@ let showing = 0, timer;
 let once = false; // the page that is shown does not refresh by itself
 let shownAt; // when the page last got its data; undefined if it shows none
 let shownAddress;
-let aimed; // the button that the pointer was on when the page last changed, and the time
 
 const slowMs = 3000; // after this time without an answer, the page is marked as old
-const reactionMs = 700; // for this long after a change, a click may be meant for what was there before
 
 // warn says why the page has no current data, and marks what it still shows.
 function warn(reason) {
   const text = shownAt ? `${reason}; what you see may be old (as of ${shownAt.toLocaleTimeString()})` : reason;
   if (stale.textContent !== text) stale.textContent = text; // a screen reader announces every change
   main.classList.toggle("old", !!shownAt);
+}
+
+// showAge says how old the data of a page is that does not refresh by itself.
+function showAge() {
+  const isStill = shownAt && (once || part("refresh").value === "0");
+  const age = () => `${span(Math.max(Math.round((Date.now() - shownAt) / 1000), 1)).replace(".0", "")} ago`;
+  const text = isStill ? `not refreshed since ${shownAt.toLocaleTimeString()}, ${age()}` : "";
+  if (part("age").textContent !== text) part("age").textContent = text;
 }
 
 async function show(fresh) {
@@ -85,10 +93,11 @@ async function show(fresh) {
   try {
     await loadRights(fresh);
     const made = await page.make(query);
+    await clickEnded();
     if (number !== showing || hash !== location.hash) return; // another one was asked for meanwhile
     stale.textContent = "";
     if (made.chosen) pin({ ...made.chosen, ...place()[1] });
-    put(made);
+    put(made, !fresh && !!shownAt && shownAddress === location.hash);
     shownAddress = location.hash;
     main.classList.remove("old");
     shownAt = new Date();
@@ -105,6 +114,7 @@ async function show(fresh) {
   } finally {
     clearTimeout(slow);
   }
+  showAge();
   const seconds = Number(part("refresh").value);
   if (!seconds || document.hidden) return;
   // What takes the broker long is not asked for all the time.
@@ -118,47 +128,27 @@ function navigate(page, query) {
   filter.value = query.q ?? "";
 }
 
-// put shows what a page has made. What has the focus keeps it, also when its row has moved.
-function put({ title, actions: beside = [], top = [], filter: by, choice = [], buttons = [], content = [] }) {
-  const focused = document.activeElement, key = main.contains(focused) && keyOf(focused);
-  const hovered = main.querySelector("button:hover");
-  if (hovered && !(performance.now() < aimed?.until)) aimed = { key: keyOf(hovered), until: performance.now() + reactionMs };
+// put shows what a page has made. isRefresh says that it replaces older data of the same address.
+function put(made, isRefresh = false) {
   const left = main.querySelector(".scroll")?.scrollLeft;
   const tops = [...main.querySelectorAll("pre[data-name]")].map((pre) => [pre.dataset.name, pre.scrollTop]);
+  keepAim(() => replaceContent(() => fill(made), isRefresh), isRefresh);
+  if (left) main.querySelector(".scroll")?.scrollTo(left, 0);
+  for (const [name, y] of tops) if (y) main.querySelector(`pre[data-name="${CSS.escape(name)}"]`)?.scrollTo(0, y);
+}
+
+function fill({ title, actions: beside = [], top = [], filter: by, choice = [], buttons = [], content = [] }) {
   const nodes = (some) => [some].flat(Infinity).filter((node) => node !== undefined && node !== "");
   part("title").replaceChildren(...nodes(title));
   part("actions").replaceChildren(...nodes(beside));
   part("top").replaceChildren(...nodes(top));
   filter.hidden = !by;
   if (by) suggest(by);
-  if (!part("choice").contains(focused)) part("choice").replaceChildren(...nodes(choice)); // somebody has it open
+  if (!part("choice").contains(document.activeElement)) part("choice").replaceChildren(...nodes(choice)); // it may be open
   part("buttons").replaceChildren(...nodes(buttons));
   part("content").replaceChildren(...nodes([searchNote(by), content]));
+  fillPlaceholders(main);
   document.title = `${part("title").textContent} - leasemq`;
-  if (left) main.querySelector(".scroll")?.scrollTo(left, 0);
-  for (const [name, y] of tops) if (y) main.querySelector(`pre[data-name="${CSS.escape(name)}"]`)?.scrollTo(0, y);
-  if (key && !focused.isConnected) {
-    const same = [...main.querySelectorAll("a, button, input, select, summary, [tabindex]")].find((node) => keyOf(node) === key);
-    (same ?? main).focus({ preventScroll: true });
-  }
-}
-
-// keyOf tells a node from the others of the page: by the keys of its row and its section, its column, and its purpose.
-function keyOf(node) {
-  const keys = [node.closest("section")?.dataset.key, node.closest("tr")?.dataset.key, node.closest("td")?.cellIndex];
-  return [...keys, node.tagName, node.id, node.getAttribute("href") ?? node.textContent].join("\n");
-}
-
-// guardClick ignores the second click of a double click, which would hit whatever the first has put there. It also ignores a
-// click on a button that has just taken the place of another.
-function guardClick(event) {
-  const button = event.target.closest("main button:not(th *), dialog button");
-  if (!button || event.detail === 0) return; // 0: the keyboard
-  const replaced = main.contains(button) && performance.now() < aimed?.until && keyOf(button) !== aimed.key;
-  if (event.detail === 1 && !replaced) return;
-  event.preventDefault();
-  event.stopPropagation();
-  if (event.detail === 1) say("Nothing was done, because the page has just changed under the pointer.", true);
 }
 
 // refresh leaves the page alone while somebody marks text or answers a question. A hidden one asks for nothing.
@@ -170,7 +160,7 @@ function refresh() {
   else show(false);
 }
 
-addEventListener("click", guardClick, true);
+setInterval(showAge, 1000);
 addEventListener("renew", () => show(false));
 addEventListener("noleader", (event) => warn(event.detail));
 addEventListener("hashchange", () => { say(""); show(true).then(() => main.focus({ preventScroll: true })); });

@@ -2,7 +2,7 @@ import { act, ask, confirmed, run } from "./ask.js";
 import { chooser, noGroup } from "./choice.js";
 import { address, where } from "./place.js";
 import { may } from "./rights.js";
-import { button, consumerName, count, el, messages, more, number, span, table } from "./show.js";
+import { button, consumerName, count, el, messages, number, span, table } from "./show.js";
 
 // consumers are those of a group that are connected.
 export async function consumers(query) {
@@ -10,7 +10,7 @@ export async function consumers(query) {
   if (!group) return noGroup("Consumers");
   return {
     title: `Consumers of ${group}`, filter: list, choice: chooser("group", choices, group), chosen: { group },
-    content: [members(group, list.rows, query.q ? "no consumer matches" : "no consumer is connected"), more(list)],
+    content: members(group, list, query.q ? "no consumer matches" : "no consumer is connected"),
   };
 }
 
@@ -20,8 +20,8 @@ function handOver(x) {
     el("div", { class: "dim" }, `${span(x.after_freeze_s)} after a freeze`)];
 }
 
-// members is a table of consumers. It can be sorted where it is the list of the page.
-export function members(group, rows, empty, sorts = true) {
+// members is a table of consumers. One that is only a part of its page cannot be sorted, and has the link rest to all.
+export function members(group, list, empty, rest) {
   const columns = [
     { title: "consumer", field: "consumer", class: "client", cell: (x) => [consumerName(x.consumer, x.client),
       x.stalled_s ? el("div", { class: "warn" }, `stalled for ${span(x.stalled_s)}`) : ""] },
@@ -33,13 +33,15 @@ export function members(group, rows, empty, sorts = true) {
     { title: "jobs move", cell: handOver },
     may("manage group", group) && { title: "", class: "actions", cell: (x) => button("Fence", () => fence(group, x), "danger") },
   ].filter(Boolean);
-  return table(sorts ? columns : columns.map((c) => ({ ...c, field: undefined })), rows, empty);
+  return table(rest ? columns.map((c) => ({ ...c, field: undefined })) : columns, list, empty, { rest });
 }
 
 async function fence(group, x) {
-  if (!await confirmed(`End the session of ${x.consumer}? It loses all its leases in ${group}, now ${number(x.holds)}, and those jobs are ready at once.`, "Fence", true)) return;
+  const question = `End the session of ${x.consumer}? It loses all its leases in ${group}, now ${number(x.holds)}, and those jobs are ready at once. ` +
+    "The consumer stops for good: leasemq work exits, and a client library does not connect again until its process is restarted.";
+  if (!await confirmed(question, "Fence", true)) return;
   run(async () => {
     const r = await act("fence", { group, session: x.session });
     return `${r.consumer} was fenced, and other consumers get its ${messages(r.leases)}`;
-  });
+  }, `Fence of ${x.consumer}`);
 }

@@ -1,13 +1,15 @@
 import { act, ask, asked, confirmed, run } from "./ask.js";
 import { chooser } from "./choice.js";
+import { say } from "./notice.js";
 import { payloadColumn } from "./payload.js";
-import { address } from "./place.js";
+import { address, renew } from "./place.js";
 import { may } from "./rights.js";
-import { ago, bytes, button, due, el, messageLink, messages, note, number, table, taskColumn } from "./show.js";
+import { ago, bytes, button, due, el, jobName, messageLink, messages, note, number, table, taskColumn } from "./show.js";
+import { noteEnded } from "./steady.js";
 
 // delayed is the messages of a topic that become visible later.
 export async function delayed(query) {
-  const { topic, choices, pending, next, whole, state, id, list } = await ask("delayed", query);
+  const { topic, choices, pending, next, state, id, list } = await ask("delayed", query);
   if (!topic) return { title: "Delayed", content: note("nothing is delayed") };
   const columns = [
     { title: "message", cell: (x) => messageLink(x.id) },
@@ -25,8 +27,8 @@ export async function delayed(query) {
   return {
     title: `Delayed: ${messages(pending)} of ${topic}`, filter: list, choice: chooser("topic", choices, topic), chosen: { topic },
     content: [
-      elsewhere || table(columns, list.rows, query.q ? "no message matches" : "nothing is delayed"),
-      whole ? "" : note("The search stopped early because there are so many messages. It continues on the next page."),
+      elsewhere || table(columns, list, query.q ? "no message matches" : "nothing is delayed",
+        { keyOf: (x) => x.id, rest: "It continues on the next page." }),
       el("p", { class: "bar" },
         query.behind ? el("a", { href: address("delayed", { topic, q: query.q }) }, "← first page") : "",
         next ? el("a", { href: address("delayed", { topic, q: query.q, behind: next, by: list.by }) }, "next page →") : ""),
@@ -35,19 +37,31 @@ export async function delayed(query) {
 }
 
 // delayedButtons take a message back, or have it become visible at another time.
-export function delayedButtons(topic, { id, name, key }) {
+export function delayedButtons(topic, job) {
   return [
-    may("send topic", topic) ? button("Reschedule", async () => {
-      const tomorrow = new Date(Date.now() + 86_400_000).toISOString().slice(0, 10);
-      const moved = await asked(`When should message ${id} be delivered?`, "Reschedule", {
-        field: `now, in 2h, or at ${tomorrow} 15:00 (UTC):`, send: (when) => act("reschedule", { topic, name, when }),
-      });
-      if (moved) run(() => ["the message is due ", due(moved.due)]);
-    }) : "", " ",
-    may("send topic", topic) || may("cancel topic", topic) ? button("Recall", async () => {
-      if (await confirmed(`Recall message ${id} of ${topic}${key ? `, with the key ${key}` : ""}? No group will ever get it.`, "Recall", true)) {
-        run(async () => { await act("recall", { topic, name }); return "the message was recalled"; });
-      }
-    }, "danger") : "",
+    may("send topic", topic) ? button("Reschedule", () => reschedule(topic, job)) : "", " ",
+    may("send topic", topic) || may("cancel topic", topic) ? button("Recall", () => recall(topic, job), "danger") : "",
   ];
+}
+
+function reschedule(topic, job) {
+  const tomorrow = new Date(Date.now() + 86_400_000).toISOString().slice(0, 10);
+  const send = async (when) => {
+    const moved = await act("reschedule", { topic, name: job.name, when });
+    say(el("span", {}, `message ${jobName(job)} is due `, due(moved.due)));
+    noteEnded(job.id);
+    renew();
+  };
+  asked(`When should message ${jobName(job)} be delivered?`, "Reschedule", {
+    field: `now, in 2h, or at ${tomorrow} 15:00 (UTC):`, subject: `Reschedule of ${jobName(job)}`, send,
+  });
+}
+
+async function recall(topic, job) {
+  if (!await confirmed(`Recall message ${jobName(job)} of ${topic}? No group will ever get it.`, "Recall", true)) return;
+  run(async () => {
+    await act("recall", { topic, name: job.name });
+    noteEnded(job.id);
+    return `message ${jobName(job)} was recalled`;
+  }, `Recall of ${jobName(job)}`);
 }

@@ -6,7 +6,8 @@ import { chooser, noGroup } from "./choice.js";
 import { messageColumn } from "./payload.js";
 import { address, change, place } from "./place.js";
 import { may } from "./rights.js";
-import { ago, button, consumerName, count, due, el, messageLink, messages, more, note, number, table, taskColumn } from "./show.js";
+import { ago, button, consumerName, count, due, el, jobName, messageLink, messages, note, number, table, taskColumn } from "./show.js";
+import { noteEnded } from "./steady.js";
 
 // An action has a button, a path, a word for the result, and a sentence that explains it before it is confirmed.
 const deadLetters = {
@@ -42,7 +43,8 @@ export const retrying = (query) => (query.kind || query.each ? each : kinds)(ret
 // errorsOfTask is the table of errors for the page of a task, or "" if there are none. answer is that for the page.
 export function errorsOfTask(page, { group, list }, q) {
   const columns = kindColumns(page === "failed" ? deadLetters : retryingJobs, group, [], filterOf(list, q));
-  return list.rows.length ? table(columns.map((c) => ({ ...c, field: undefined })), list.rows) : "";
+  const rest = el("a", { href: address(page, { group, q }) }, "Filter them");
+  return list.rows.length ? table(columns.map((c) => ({ ...c, field: undefined })), list, "", { rest }) : "";
 }
 
 // filterOf fixes how the filter q is read, so that an action selects jobs as the list has done.
@@ -63,20 +65,19 @@ function kindColumns(of, group, rows, filter) {
 }
 
 async function kinds(of, query) {
-  const { group, choices, total, paused, looked, whole, list } = await ask(of.page, query);
+  const { group, choices, total, paused, list } = await ask(of.page, query);
   if (!group) return noGroup(of.title);
   const columns = kindColumns(of, group, list.rows, filterOf(list, query.q));
   return {
     title: `${of.title}: ${messages(total)} of ${group}`,
     top: [
       note(`${of.about} Errors that differ only in numbers, IDs and quoted text share a row, unless they come from different tasks or lines.`,
-        whole ? "" : ` These are the first ${number(looked)}.`, " ",
-        el("a", { href: address(of.page, { group, each: 1, q: query.q, by: query.by }) }, "Show them one by one")),
+        " ", el("a", { href: address(of.page, { group, each: 1, q: query.q, by: query.by }) }, "Show them one by one")),
       paused ? el("p", { class: "warn" }, `${group} is paused. Retried jobs start when it is resumed.`) : "",
     ],
     filter: list, choice: chooser("group", choices, group), chosen: { group },
     buttons: query.q && list.rows.length ? buttons(of, group, filterOf(list, query.q), {}, " all") : [],
-    content: [table(columns, list.rows, query.q ? "no message matches" : `there are no ${of.noun}`), more(list), searchLink(of, list, query)],
+    content: [table(columns, list, query.q ? "no message matches" : `there are no ${of.noun}`), searchLink(of, list, query)],
   };
 }
 
@@ -91,7 +92,7 @@ function between(first, last) {
 }
 
 async function each(of, query) {
-  const { group, list, more: others } = await ask(of.each, query);
+  const { group, list } = await ask(of.each, query);
   if (!group) return noGroup(of.title);
   const columns = [
     messageColumn,
@@ -107,31 +108,32 @@ async function each(of, query) {
   ].filter(Boolean);
   const [first] = list.rows;
   const all = of.actions.map((action) => label(action, " all")).join(" and ");
+  const rest = `Use the filter to find the others. ${all} include them.`;
   return {
     title: query.each ? `${of.title} of ${group}` : first ? first.error || first.end : `No ${of.noun} with this error are left`,
     top: el("p", {}, el("a", { href: address(of.page, { group, q: query.q, by: query.by }) }, `← all errors of ${group}`)),
     filter: list, chosen: { group },
     buttons: first ? buttons(of, group, { kind: query.kind, tag: query.tag, untagged: query.untagged, ...filterOf(list, query.q), all: 1 }, query.kind ? first : {}, " all") : [],
-    content: [table(columns, list.rows, "nothing"), others ? note(`There are more. ${all} include them.`) : "", searchLink(of, list, query)],
+    content: [table(columns, list, "nothing", { keyOf: (x) => x.id, rest }), searchLink(of, list, query)],
   };
 }
 
 const label = (action, all = "") => action.verb + all + (action.when ?? "");
 
-// buttons act on all jobs that match, however many there are. The error of row goes into the question.
+// buttons act on all jobs that match, however many there are. The question and the notice name row.
 function buttons(of, group, which, row = {}, all = "") {
   if (!may("manage group", group)) return [];
   const given = Object.fromEntries(Object.entries({ group, ...which }).filter(([, value]) => value));
   return of.actions.flatMap((action) => [
-    button(label(action, all), () => confirm(action, of.matching, given, row.error || row.end), action.danger && "danger"), " ",
+    button(label(action, all), () => confirm(action, of.matching, given, row), action.danger && "danger"), " ",
   ]);
 }
 
-// deadButtons retry or drop the dead letters that match.
-export const deadButtons = (group, which) => buttons(deadLetters, group, which);
+// deadButtons retry or drop one dead letter.
+export const deadButtons = (group, job) => buttons(deadLetters, group, { id: job.id }, job);
 
 // retryNowButton ends the wait of one retrying job.
-export const retryNowButton = (group, id) => buttons(retryingJobs, group, { id })[0];
+export const retryNowButton = (group, job) => buttons(retryingJobs, group, { id: job.id }, job)[0];
 
 // cancelManyButton asks for a tag or an order key, and cancels the open jobs of a group that have it.
 export function cancelManyButton(group) {
@@ -143,7 +145,8 @@ export function cancelManyButton(group) {
 }
 
 // confirm counts the jobs, asks, and applies an action. A harmless action on one job needs no question.
-async function confirm(action, matching, given, errorText) {
+async function confirm(action, matching, given, row = {}) {
+  const error = row.error || row.end, job = given.id && jobName(row);
   try {
     let query = given;
     if (!given.id || action.danger) {
@@ -152,14 +155,15 @@ async function confirm(action, matching, given, errorText) {
       if (ticket) query = { ...given, ticket }; // limits the action to the jobs that were counted
       const many = given.id ? "this message" : messages(matched), them = matched === "1" ? "it" : "them";
       const question = [`${action.verb} ${many}${action.when ?? ""}? ${action.effect(given.group, them)}`,
-        others ? " There was no time to count all matches, so repeat this for the rest." : "", selectionOf(given, errorText)];
+        others ? " There was no time to count all matches, so repeat this for the rest." : "", selectionOf({ ...given, id: job }, error)];
       const answer = label(action, action.verb === "Cancel" ? ` ${them}` : ""); // a bare Cancel would read as Back
       if (!(await confirmed(question, answer, action.danger))) return;
     }
     if (place()[1].q && given.by) change({ by: given.by }); // the emptied list must not fill with other jobs
-    run(() => apply(action, query));
-  } catch (error) {
-    say(error.message, true);
+    const which = job || selectionOf({ ...given, group: "" }, error).map((line) => line.textContent).join(", ");
+    run(() => apply(action, query, which), [label(action), which].filter(Boolean).join(" of "));
+  } catch (failure) {
+    say(failure.message, true);
   }
 }
 
@@ -170,14 +174,16 @@ function selectionOf({ group, id, tag, order_key: orderKey, q }, error) {
 }
 
 // apply repeats the request of an action until all jobs are done, because the broker works for some seconds at a time.
-async function apply({ path, done, danger }, given) {
+// which names the jobs.
+async function apply({ path, done, danger }, given, which) {
   const parents = new Map(); // the groups of dead parents, by their ids
   for (let sum = 0n, query = given; ;) {
     const result = await act(path, query, sum ? `${done} ${number(sum)} so far ...` : undefined);
     sum += BigInt(result.done);
     for (const { id, group } of result.dead_parents ?? []) parents.set(id, group);
     if (result.done === "0" || BigInt(result.done) + BigInt(result.gone) >= BigInt(result.matched)) {
-      return [`${done} ${messages(sum)} of ${given.group}`, ...pointTo(parents)];
+      if (given.id) noteEnded(given.id);
+      return [el("span", {}, `${done} ${messages(sum)} of ${given.group}`, which && `: ${which}`), ...pointTo(parents)];
     }
     if (!danger) query = { began: result.began, ...query }; // a job that fails again has had its retry
   }

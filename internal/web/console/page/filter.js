@@ -20,7 +20,6 @@ export function suggest(by) {
 
 // searchNote says that the filter of a list was read as a search.
 export function searchNote(shown) {
-  if (shown?.partial) return el("p", { class: "warn" }, "The filter has searched only a part of these jobs, because there are so many.");
   return shown?.by === "search" && shown.rows.length ? note("The filter also searched the payloads, keys and tasks.") : "";
 }
 

@@ -1,6 +1,6 @@
 // Forms that send a message, and create a topic or a group.
 
-import { act, ask } from "./ask.js";
+import { act, ask, openDialog, submitDialog } from "./ask.js";
 import { say } from "./notice.js";
 import { address, renew } from "./place.js";
 import { may } from "./rights.js";
@@ -71,7 +71,7 @@ export function formButton(title, describe) {
 
 // showForm stays open if the broker refuses the values, so that the user can correct them. fixed has values without a field.
 // check returns what is wrong with the values, if anything.
-export function showForm(title, { path, submit, fields, more = [], values = {}, fixed = {}, check, done }) {
+export function showForm(title, { path, submit, fields, more = [], values = {}, fixed = {}, check, done, subject = title }) {
   const problem = el("p", { class: "bad", role: "alert" }), main = el("button", { class: "main" }, submit);
   const inputs = (list) => el("div", { class: "fields" }, list.map((f) => input(f, values[f.name])));
   const form = el("form", { class: "wide" }, el("h2", { id: "question" }, title), inputs(fields),
@@ -81,20 +81,15 @@ export function showForm(title, { path, submit, fields, more = [], values = {}, 
     event.preventDefault();
     main.disabled = true;
     const given = Object.fromEntries([...form.querySelectorAll("[name]")].map((x) => [x.name, x.value]));
-    try {
+    await submitDialog(form, problem, subject, async () => {
       const wrong = check?.(given);
       if (wrong) throw new Error(wrong);
       say(done(await act(path, { ...given, ...fixed }), given));
-      dialog.close();
       renew();
-    } catch (error) {
-      problem.textContent = error.message;
-    }
+    });
     main.disabled = false;
   });
-  dialog.onclose = null;
-  dialog.replaceChildren(form);
-  dialog.showModal();
+  openDialog(form);
 }
 
 function input(f, value = "") {

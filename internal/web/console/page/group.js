@@ -13,7 +13,7 @@ import { queues } from "./queues.js";
 import { rates } from "./rates.js";
 import { resetButton } from "./reset.js";
 import { may } from "./rights.js";
-import { button, count, el, figure, note, number, span, table } from "./show.js";
+import { button, count, el, figure, note, number, span, table, toggle } from "./show.js";
 
 const fewTopics = 10; // a list of this length needs no filter
 
@@ -47,10 +47,10 @@ export async function group(query) {
     actions: [el("a", { href: address("tasks", { group: name }) }, "Tasks"), sendButton(g.list.rows[0]?.topic),
       may("manage group", name) ? [pauseButton(name, g.paused), resetButton(name), cancelManyButton(name)] : ""],
     content: [
-      table(columns, g.list.rows, query.q ? "no topic matches" : "The group has not read any topic yet."),
+      table(columns, g.list, query.q ? "no topic matches" : "The group has not read any topic yet."),
       largestBacklogs(name, g.keys),
-      queues(name, g.queues), el("h2", {}, "Consumers"), members(name, g.members, "no consumer is connected", false),
-      g.members_found > g.members.length ? el("p", {}, el("a", { href: address("consumers", { group: name }) }, `all ${number(g.members_found)}`)) : "",
+      queues(name, g.queues), el("h2", {}, "Consumers"),
+      members(name, g.members, "no consumer is connected", el("a", { href: address("consumers", { group: name }) }, "All consumers")),
       measured(g), done(g.actions), el("h2", {}, "Settings"), table(settings, g.settings), note("Bold values differ from the default. ", el("code", {}, `leasemq group update ${name} --help`), " shows how to change them."),
     ],
     soon: rate.unknown,
@@ -58,10 +58,10 @@ export async function group(query) {
 }
 
 function pauseButton(group, paused) {
-  return button(paused ? "Resume" : "Pause", () => run(async () => {
+  return toggle("pause", button(paused ? "Resume" : "Pause", () => run(async () => {
     await act(paused ? "resume" : "pause", { group });
     return paused ? `${group} is resumed` : `${group} is paused: its consumers finish their leased jobs and get no new ones`;
-  }), paused ? "main" : undefined);
+  }), paused ? "main" : undefined));
 }
 
 function topOf(g, query) {

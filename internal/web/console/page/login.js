@@ -1,7 +1,7 @@
 // Where the broker has users, whoever uses the page logs in. The browser keeps a cookie that the page can't read.
 
 import { say } from "./notice.js";
-import { renew } from "./place.js";
+import { address, place, renew } from "./place.js";
 import { el } from "./show.js";
 
 const dialog = document.getElementById("dialog"), out = document.getElementById("logout");
@@ -13,17 +13,24 @@ function post(path, query) {
     { method: "POST", headers: { "X-Leasemq-Console": "1" }, body: new URLSearchParams(query), signal: AbortSignal.timeout(path === "logout" ? 5000 : 60_000) });
 }
 
-// forget loads the page again, so that nothing stays of what it has shown or cached. The promise never settles.
+// forget loads the page again, so that nothing stays of what it has shown or cached, or of the user's filter and search.
+// The promise never settles.
 function forget() {
   document.body.hidden = true; // loading may take long
+  const [page, query] = place();
+  history.replaceState(null, "", page === "search" ? address("") : address(page, { ...query, q: "", by: "", behind: "" }));
   location.reload();
   return new Promise(() => {});
 }
 
 // checkUser shows for whom a response is. If the login has ended, or is now that of another user, the page forgets all.
+// Each entry of the browser's history names its user, so the same holds after Back and in a restored tab.
 export async function checkUser(response) {
-  const name = response.status === 401 ? undefined : response.headers.get("X-Leasemq-User") ?? (response.ok ? "" : shownUser);
-  if (shownUser !== undefined && name !== shownUser) await forget();
+  const hasEnded = response.status === 401;
+  const name = hasEnded ? undefined : response.headers.get("X-Leasemq-User") ?? (response.ok ? "" : shownUser);
+  if (!hasEnded && name === undefined) return;
+  if ([shownUser, history.state?.user].some((user) => user !== undefined && user !== name)) await forget();
+  if (history.state?.user !== name) history.replaceState({ user: name }, "");
   shownUser = name;
   out.hidden = !name;
   out.title = out.textContent = `log out ${name ?? ""}`;

@@ -1,12 +1,13 @@
 import { done } from "./actions.js";
 import { act, ask, confirmed, run } from "./ask.js";
+import { blockedBy } from "./blocked.js";
 import { bodyOf, textOf } from "./body.js";
 import { delayedButtons } from "./delayed.js";
 import { deadButtons, retryNowButton } from "./failed.js";
 import { address } from "./place.js";
 import { signalButton, wakeButton } from "./resume.js";
 import { may } from "./rights.js";
-import { ago, button, consumerName, due, el, messageLink, note, number, plural, span, table, taskLink } from "./show.js";
+import { ago, button, consumerName, due, el, jobName, messageLink, note, number, plural, span, table, taskLink } from "./show.js";
 import { stepsOf } from "./steps.js";
 
 // message is the story of one message.
@@ -39,16 +40,20 @@ const endings = {
 
 function ofGroup(m, g, query) {
   const cancel = async () => {
-    if (!await confirmed(`Cancel message ${m.id} for ${g.group}? The group will not receive it again.`, "Cancel it", true)) return;
-    run(async () => ((await act("cancel", { id: m.id, group: g.group })).cancelled ? "cancelled" : "the job had already ended"));
+    if (!await confirmed(`Cancel message ${jobName(m)} for ${g.group}? The group will not receive it again.`, "Cancel it", true)) return;
+    run(async () => {
+      const { cancelled } = await act("cancel", { id: m.id, group: g.group });
+      return cancelled ? `cancelled message ${jobName(m)} for ${g.group}` : `the job ${jobName(m)} had already ended`;
+    }, `Cancel of ${jobName(m)}`);
   };
   const cancels = ["waiting", "running", "suspended"].includes(g.state) && (may("cancel group", g.group) || may("cancel topic", m.topic));
-  const buttons = g.state === "dead" ? deadButtons(g.group, { id: m.id }) : cancels ? button("Cancel", cancel, "danger") : [];
+  const buttons = g.state === "dead" ? deadButtons(g.group, m) : cancels ? button("Cancel", cancel, "danger") : [];
   return el("section", { "data-key": g.group }, [
     el("h2", {}, el("a", { href: address("group", { group: g.group }) }, g.group), `: ${g.state_name}`, g.consumer ? [" to ", consumerName(g.consumer), ` for ${span(g.since_s)}`] : ""),
-    el("div", { class: "bar" }, g.state_name === "retrying" ? retryNowButton(g.group, m.id) : "", wakeButton(m, g), signalButton(m, g), buttons),
+    el("div", { class: "bar" }, g.state_name === "retrying" ? retryNowButton(g.group, m) : "", wakeButton(m, g), signalButton(m, g), buttons),
     endings[g.ending] ? el("p", { class: "dim" }, endings[g.ending]) : "",
     g.holdup ? el("p", { class: "warn" }, `The job does not start, because ${g.holdup}`) : "",
+    blockedBy(g.group, g.blocked_by),
     g.progress ? el("p", {}, g.progress, el("span", { class: "dim" }, ` ${span(g.noted_s)} ago`)) : "",
     lastRunOf(g), countsOf(g), nextAttemptOf(g), stepsOf(m, g), outputOf(m, g), resultOf(m, g, query),
     g.traceback ? [el("h3", {}, "Traceback of the last failure"), textOf(g.traceback, `${m.id} ${g.group} traceback`)] : "",

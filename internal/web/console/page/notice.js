@@ -1,9 +1,11 @@
 // The line that tells the user what came of an action.
 
+import { keepInPlace } from "./steady.js";
+
 const notice = document.getElementById("notice");
 
 export function say(text, bad = false) {
-  notice.replaceChildren(...[text].flat());
+  keepInPlace(() => notice.replaceChildren(...[text].flat())); // a long text takes several lines
   notice.className = bad ? "bad" : "";
 }
 

@@ -4,7 +4,7 @@ import { failuresOf, finding, findingList, groupFindings, taskFindings } from ".
 import { createGroupButton, createTopicButton, sendButton } from "./forms.js";
 import { address } from "./place.js";
 import { rates } from "./rates.js";
-import { bytes, count, el, figure, more, number, perSecond, span, table } from "./show.js";
+import { bytes, count, el, figure, number, perSecond, span, table } from "./show.js";
 
 // overview is what the broker and each group have to do.
 export async function overview(query) {
@@ -40,7 +40,7 @@ export async function overview(query) {
   return {
     title: "Overview", actions: [sendButton(), createTopicButton(), createGroupButton()],
     top: [said, figures, charts(answer.charts, query)], filter: list, soon: rate.unknown,
-    content: [table(columns(list.rows, rate), list.rows, empty, (g) => g.failing && "failing"), more(list)],
+    content: table(columns(list.rows, rate), list, empty, { classOf: (g) => g.failing && "failing", keyOf: (g) => g.group }),
   };
 }
 
@@ -86,12 +86,14 @@ function nameOf(g) {
   ];
 }
 
-// unreadFinding names the largest of the topics that have messages and no group.
+// unreadFinding names the largest of the topics that have messages, no group and no limit.
 function unreadFinding(topics, found) {
   return finding("warn", "Unread topics",
     topics.map((t) => el("a", { href: address("topics", { topic: t.topic }) }, `${t.topic} (${number(t.messages)})`)),
     found > topics.length ? el("a", { href: address("topics", { q: "unread:yes" }) }, `all ${number(found)} topics`) : "",
-    el("span", { class: "dim" }, "The broker keeps these messages until a group reads them. If none will, purge or limit the topic."));
+    el("span", { class: "dim" }, "The broker keeps these messages until a group reads them. Start a consumer, let them expire with ",
+      el("code", {}, `leasemq topic update ${topics[0].topic} --max-age 7d`), ", or delete them with ",
+      el("code", {}, `leasemq topic purge ${topics[0].topic}`), "."));
 }
 
 // standbyFigure shows the lag of the standby that is furthest behind.

@@ -21,7 +21,7 @@ export function change(query) {
 // pin changes the query of the address.
 export function pin(query) {
   const [page, now] = place();
-  history.replaceState(null, "", address(page, { ...now, ...query }));
+  history.replaceState(history.state, "", address(page, { ...now, ...query }));
 }
 
 // renew has the page shown anew.

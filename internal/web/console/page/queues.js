@@ -19,9 +19,8 @@ export function queues(group, q) {
     { title: "topic", cell: (x) => x.topic },
   ];
   return [
-    el("h2", {}, "Queues"), note("Each queue belongs to one consumer, which commits its offset."), table(columns, q.rows, "The group has not read any topic yet."),
-    q.found > q.rows.length ? note(`These are the ${number(q.rows.length)} of ${number(q.found)} that are furthest behind.`) : "",
-    q.waits ? [el("h2", {}, "Consumers that wait for a queue"), table(idle, q.idle)] : "",
-    q.waits > q.idle.length ? note(`${number(q.waits - q.idle.length)} more`) : "",
+    el("h2", {}, "Queues"), note("Each queue belongs to one consumer, which commits its offset."),
+    table(columns, q, "The group has not read any topic yet.", { keyOf: (x) => `${x.topic} ${x.queue}`, rest: "These are furthest behind." }),
+    q.waits ? [el("h2", {}, "Consumers that wait for a queue"), table(idle, { rows: q.idle, found: q.waits }, "", { rest: "" })] : "",
   ];
 }

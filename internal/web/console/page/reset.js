@@ -5,7 +5,8 @@ import { button, number } from "./show.js";
 export function resetButton(group) {
   return button("Reset position", async () => {
     const would = await asked(`Where should ${group} continue?`, "Preview", {
-      field: "earliest, latest, or 2026-12-24 15:00 (UTC):", value: "latest", send: (to) => act("reset", { group, to, dry: 1 }),
+      field: "earliest, latest, or 2026-12-24 15:00 (UTC):", value: "latest", subject: `Reset of ${group}`,
+      send: (to) => act("reset", { group, to, dry: 1 }),
     });
     if (!would || !await confirmed(`${group} to ${told(would)}`, "Reset it", true)) return;
     run(async () => `${group} was reset to ${told(await act("reset", { group, ticket: would.ticket }))}`);

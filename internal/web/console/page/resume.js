@@ -3,12 +3,12 @@
 import { act, ask, confirmed, run } from "./ask.js";
 import { showForm } from "./forms.js";
 import { may } from "./rights.js";
-import { button, el, number, plural } from "./show.js";
+import { button, el, jobName, number, plural } from "./show.js";
 
 // signalButton sends a signal to a job that has steps and has not finished.
 export function signalButton(m, g) {
   if (!g.steps || (g.ending && g.state !== "dead") || !may("signal topic", m.topic)) return "";
-  return button("Send signal", () => showForm("Send signal", {
+  return button("Send signal", () => showForm(`Send signal to job ${jobName(m)}`, {
     path: "signal", submit: "Send", fixed: { id: m.id, group: g.group },
     values: { name: g.steps.signal, key: g.steps.needs_key ? `console-${Date.now().toString(36)}` : "" },
     fields: [
@@ -18,17 +18,18 @@ export function signalButton(m, g) {
     ],
     check: ({ value }) => !value.trim() && "Enter a value. If the job expects none, enter null.",
     done: ({ duplicate }, { name }) => (duplicate
-      ? `The job already has the signal ${name}, and keeps its first value. A further signal needs a new key.`
-      : `Stored the signal ${name}.${g.state === "dead" ? " Retry the job, so that it reads the signal." : ""}`),
+      ? `The job ${jobName(m)} already has the signal ${name}, and keeps its first value. A further signal needs a new key.`
+      : `Stored the signal ${name} for job ${jobName(m)}.${g.state === "dead" ? " Retry the job, so that it reads the signal." : ""}`),
   }), g.steps.signal ? "main" : undefined);
 }
 
 // wakeButton ends the sleep of a job.
 export function wakeButton(m, g) {
   return g.steps?.sleeps && may("manage group", g.group) ? button("Wake", () => run(async () => {
-    if (!await confirmed(`End the sleep of job ${m.id} in ${g.group}? It continues with its next step at once.`, "Wake it")) return "";
-    return (await act("wake", { id: m.id, group: g.group })).woken ? "Woke the job." : "The job was no longer sleeping.";
-  }), "main") : "";
+    if (!await confirmed(`End the sleep of job ${jobName(m)} in ${g.group}? It continues with its next step at once.`, "Wake it")) return "";
+    const { woken } = await act("wake", { id: m.id, group: g.group });
+    return woken ? `Woke the job ${jobName(m)}.` : `The job ${jobName(m)} was no longer sleeping.`;
+  }, `Wake of ${jobName(m)}`), "main") : "";
 }
 
 // retryFromButton retries a dead job from the step s, after it has shown what the job forgets.
@@ -39,7 +40,8 @@ export function retryFromButton(m, g, s) {
   return button("Retry from here", () => run(async () => {
     const { steps, signals, children, warning } = await ask("forgotten", which);
     const question = [
-      el("b", {}, `Retry the job from the step "${s.step}"?`), line("It forgets these steps: ", listOf(steps)),
+      el("b", {}, `Retry the job from the step "${s.step}"?`), line(`job: ${jobName(m)}`),
+      line("It forgets these steps: ", listOf(steps)),
       signals.length ? line("It forgets these signals, which must be sent again: ", listOf(signals)) : "",
       g.steps.unread ? line(`It keeps ${plural(g.steps.unread, "unread signal")}, which a repeated wait may read.`) : "",
       children ? line(`Children that are sent again: ${number(children)}. Those that the job still awaits are cancelled first.`) : "",
@@ -47,8 +49,8 @@ export function retryFromButton(m, g, s) {
     ];
     if (!await confirmed(question, "Forget and retry", true)) return "";
     await act("retry-from-step", which);
-    return `Retried the job from the step "${s.step}".`;
-  }));
+    return `Retried the job ${jobName(m)} from the step "${s.step}".`;
+  }, `Retry of ${jobName(m)}`));
 }
 
 function listOf(names, most = 20) {

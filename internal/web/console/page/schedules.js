@@ -2,7 +2,7 @@ import { act, ask, confirmed, run } from "./ask.js";
 import { formButton } from "./forms.js";
 import { address } from "./place.js";
 import { may } from "./rights.js";
-import { ago, button, due, el, more, note, number, table, taskName } from "./show.js";
+import { ago, button, due, el, note, number, table, taskName, toggle } from "./show.js";
 
 // schedules lists the schedules with their next ticks.
 export async function schedules(query) {
@@ -24,7 +24,7 @@ export async function schedules(query) {
   return {
     title: "Schedules", filter: list, buttons: may("manage topic") ? formButton("Create schedule", form) : "",
     content: [
-      table(columns, list.rows, query.q ? "no schedule matches" : "there are no schedules"), more(list),
+      table(columns, list, query.q ? "no schedule matches" : "there are no schedules", { keyOf: (x) => x.name }),
       note("A tick is skipped while the previous job is open, and missed if a later tick was already due. ",
         el("code", {}, "leasemq schedule put"), " changes a schedule."),
     ],
@@ -35,7 +35,7 @@ function buttons(x) {
   if (!may("manage topic", x.topic)) return "";
   return [
     button("Run now", () => runNow(x)), " ",
-    x.paused ? button("Resume", () => resume(x)) : button("Pause", () => pause(x)), " ",
+    toggle("pause", x.paused ? button("Resume", () => resume(x)) : button("Pause", () => pause(x))), " ",
     button("Delete", () => remove(x), "danger"),
   ];
 }

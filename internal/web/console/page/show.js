@@ -15,6 +15,20 @@ export function el(name, attributes = {}, ...children) {
   return node;
 }
 
+const lasting = new WeakMap(); // by their placeholders
+
+// placeholderFor stands for a node that outlives a refresh. The node must stay where it is until the new page is shown.
+export function placeholderFor(node) {
+  const placeholder = el("template");
+  lasting.set(placeholder, node);
+  return placeholder;
+}
+
+// fillPlaceholders moves the nodes that outlive a refresh into the new page.
+export function fillPlaceholders(page) {
+  for (const placeholder of page.querySelectorAll("template")) placeholder.replaceWith(lasting.get(placeholder));
+}
+
 // invisible matches characters that cannot be seen, or that turn the direction of what follows.
 export const invisible = /(?![\t\n\r])[\p{Cc}\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069]/gu;
 
@@ -67,10 +81,19 @@ export function setClock(date) {
   if (!Number.isNaN(difference)) ahead = Math.abs(difference) > 2000 ? difference : 0;
 }
 
+const wordings = new WeakMap(); // for each time element, the function that returns its current text
+
 function moment(time, words) {
-  const at = new Date(time);
+  const at = new Date(time), wording = () => words((at - Date.now() - ahead) / 1000);
   if (!(at.getTime() > 0)) return el("span", { class: "dim" }, "-");
-  return el("time", { datetime: time, title: at.toISOString().replace("T", " ").replace("Z", " UTC") }, words((at - Date.now() - ahead) / 1000));
+  const node = el("time", { datetime: time, title: at.toISOString().replace("T", " ").replace("Z", " UTC") }, wording());
+  wordings.set(node, wording);
+  return node;
+}
+
+// updateTimes brings texts such as "5 s ago" up to date, in a node that has outlived a refresh.
+export function updateTimes(node) {
+  for (const time of node.querySelectorAll("time")) time.textContent = wordings.get(time)();
 }
 
 // ago is a moment as people see it, with the time in UTC for who compares it with a log.
@@ -99,6 +122,12 @@ export function bytes(text) {
 // messageLink leads to what became of a message.
 export function messageLink(id) {
   return el("a", { href: address("message", { id }) }, el("code", {}, id));
+}
+
+// jobName names a job in a question or a notice.
+export function jobName({ id, tag, key }) {
+  const details = [tag && `task ${tag}`, key && `key ${key}`].filter(Boolean).join(", ");
+  return details ? `${id} (${details})` : id;
 }
 
 // taskName shows the name of a task. A line breaks after a dot, and elsewhere only in a part that does not fit a line.
@@ -138,6 +167,12 @@ export function button(text, onclick, kind) {
   return el("button", { type: "button", class: kind, onclick }, text);
 }
 
+// toggle marks a button that replaces its opposite, as Resume does Pause, so that it takes over the focus.
+export function toggle(name, node) {
+  node.dataset.toggle = name;
+  return node;
+}
+
 // count is a number in a table that leads to what it counts.
 export function count(n, href, kind) {
   return BigInt(n) === 0n ? el("span", { class: "dim" }, "0") : el("a", { href, class: kind }, number(n));
@@ -149,33 +184,49 @@ export function note(...text) {
 }
 
 // identity lists the fields that tell a row from the others of its table, and that a refresh does not change.
-const identity = ["id", "token", "session", "name", "group", "topic", "queue", "kind", "tag", "any_tag", "step", "key"];
+const identity = [
+  "id", "token", "session", "name", "group", "topic", "queue", "kind", "tag", "any_tag", "step", "key", "number", "time", "consumer",
+];
 
-// table shows rows. A column has a title, a cell (row to node or text), and may have a class, a head to show
-// instead of the title, and the field by which the broker sorts.
-// classOf gives the class of a row, and notesOf what to show below it.
-export function table(columns, rows, empty = "nothing", classOf, notesOf) {
-  if (rows.length === 0) return note(empty);
+// table shows a list as the API sends it, or an array of rows. If the list is incomplete, it says so.
+// A column has a title, a cell (row to node or text), and may have a class, a head to show instead of the title, and the
+// field by which the broker sorts. The options are:
+//   classOf  gives the class of a row
+//   notesOf  gives what to show below a row
+//   keyOf    tells a row from the others, where the fields of identity can change
+//   rest     says how to see the rows that are left out
+// steady.js keeps the rows in their places while they are in use.
+export function table(columns, list, empty = "nothing", { rest = "Use the filter to find the others.", ...options } = {}) {
+  const { rows, found = rows.length, more, partial } = Array.isArray(list) ? { rows: list } : list;
+  const cut = more || found > rows.length;
+  const remarks = [
+    partial && el("p", { class: "warn" }, "The list is too long to read it all, so the filter and the order cover only a part of it. ",
+      "The commands of leasemq have no such limit."),
+    cut && note(`The list shows ${number(rows.length)} of ${more ? "more than " : ""}${number(found)}. `, rest),
+  ];
+  return el("div", { class: "list", "data-cut": !!(cut || partial) },
+    rows.length ? gridOf(columns, rows, options) : cut || partial ? "" : note(empty),
+    el("div", { class: "remarks" }, remarks.filter(Boolean)));
+}
+
+function gridOf(columns, rows, { classOf, notesOf, keyOf = (row) => JSON.stringify(row, identity) }) {
   const [, { sort, down }] = place();
   const head = columns.map((c) => {
-    const sorted = c.field && c.field === sort;
-    return el("th", { scope: "col", role: "columnheader", class: c.class, "aria-sort": sorted ? (down ? "descending" : "ascending") : undefined },
+    const sorted = c.field && c.field === sort, order = down ? "descending" : "ascending";
+    return el("th", { scope: "col", role: "columnheader", class: c.class, "data-title": c.title, "aria-sort": sorted ? order : undefined },
       c.field ? button(c.title, () => change({ sort: c.field, down: (sorted ? !down : c.class === "number") ? "1" : "" })) : c.head || c.title || el("span", { class: "unseen" }, "actions"));
   });
+  const numSeen = new Map(); // rows that look alike are told apart by their order
   // Small screens show a row as a card, where each cell has its title. The roles say that it is still a table.
   const body = rows.map((row) => {
-    const kind = classOf?.(row), notes = notesOf?.(row);
+    const kind = classOf?.(row), notes = notesOf?.(row), key = keyOf(row);
+    numSeen.set(key, (numSeen.get(key) ?? 0) + 1);
     return [
-      el("tr", { role: "row", class: kind, "data-key": JSON.stringify(row, identity) },
+      el("tr", { role: "row", class: kind, "data-key": `${numSeen.get(key)} ${key}`, "data-id": row.id },
         columns.map((c) => el("td", { role: "cell", class: c.class, "data-title": c.title }, c.cell(row)))),
       notes ? el("tr", { role: "row", class: `notes ${kind || ""}` }, el("td", { role: "cell", colspan: columns.length }, el("div", {}, notes))) : null,
     ];
   });
   return el("div", { class: "scroll" },
     el("table", { role: "table" }, el("thead", { role: "rowgroup" }, el("tr", { role: "row" }, head)), el("tbody", { role: "rowgroup" }, body)));
-}
-
-// more says how many rows a list has beyond those that are shown.
-export function more(list) {
-  return list.found > list.rows.length ? note(`${number(list.found - list.rows.length)} more: use the filter`) : "";
 }

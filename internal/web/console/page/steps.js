@@ -6,12 +6,12 @@ import { finding, findingList } from "./findings.js";
 import { payloadColumn } from "./payload.js";
 import { address } from "./place.js";
 import { retryFromButton } from "./resume.js";
-import { ago, bytes, el, messageLink, more, note, number, plural, span, table, taskLink } from "./show.js";
+import { ago, bytes, el, messageLink, note, plural, span, table, taskLink } from "./show.js";
 import { timeColumn } from "./timeaxis.js";
 
 // suspended lists the jobs of a group that wait for one of their steps.
 export async function suspended(query) {
-  const { group, choices, list, read, partial } = await ask("suspended", query);
+  const { group, choices, list } = await ask("suspended", query);
   if (!group) return noGroup("Suspended");
   const columns = [
     { title: "message", cell: (j) => messageLink(j.id) },
@@ -25,8 +25,7 @@ export async function suspended(query) {
   return {
     title: `Suspended jobs of ${group}${query.topic ? ` in ${query.topic}` : ""}`, filter: list, choice: chooser("group", choices, group), chosen: { group },
     top: note("These jobs sleep, or wait for a signal or for their children. They need no worker meanwhile."),
-    content: [table(columns, list.rows, query.q ? "no job matches" : "no job is suspended"), more(list),
-      partial ? note(`Only the first ${number(read)} jobs were read. `, el("code", {}, `leasemq group suspended ${group}`), " can search all.") : ""],
+    content: table(columns, list, query.q ? "no job matches" : "no job is suspended", { keyOf: (j) => j.id }),
   };
 }
 
@@ -61,13 +60,14 @@ export function stepsOf(m, g) {
     g.state === "dead" && shown === rows && { title: "", class: "actions", cell: (s) => retryFromButton(m, g, s) },
   ].filter(Boolean);
   const isMarked = (s) => s.step === failure?.step && s.failed;
-  const tableOf = (shown) => el("div", { class: "steps" },
-    table(columnsFor(shown), shown, "no step matches", (s) => isMarked(s) && "failing"));
+  const tableOf = (shown, list, rest) => el("div", { class: "steps" },
+    table(columnsFor(shown), { rows: shown, found: shown.length + list.found - list.rows.length }, "no step matches",
+      { classOf: (s) => isMarked(s) && "failing", rest }));
   return [
     waitsFor ? el("p", {}, `The job waits for ${waitsFor}.`) : "", findingList(failureOf(g), unreadOf(g)),
     el("h3", {}, "Steps"),
-    steps.found > steps.rows.length ? note(`${number(steps.found - steps.rows.length)} earlier steps: use the filter`) : "",
-    tableOf(rows), apart.length ? [el("h3", {}, "Children"), tableOf(apart), more(children)] : "",
+    tableOf(rows, steps, "Use the filter to find the earlier steps."),
+    apart.length ? [el("h3", {}, "Children"), tableOf(apart, children)] : "",
   ];
 }
 

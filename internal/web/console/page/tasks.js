@@ -8,12 +8,12 @@ import { finding, findingList, groupFindings } from "./findings.js";
 import { leaseTable } from "./leases.js";
 import { payloadColumn } from "./payload.js";
 import { address, where } from "./place.js";
-import { ago, clockTime, consumerName, count, el, figure, messageLink, more, note, number, plural, span, table, taskLink, taskName } from "./show.js";
+import { ago, clockTime, consumerName, count, el, figure, messageLink, note, number, plural, span, table, taskLink, taskName } from "./show.js";
 
 // tasks lists the tasks of one group or of all. With query.task, it shows that task.
 export async function tasks(query) {
   const answer = await ask("tasks", query);
-  if (!answer.choices.length) return noGroup("Tasks");
+  if (!answer.choices.found) return noGroup("Tasks");
   return (query.task ? oneTask : allTasks)(answer, query);
 }
 
@@ -52,10 +52,10 @@ function allTasks({ group, choices, list, findings, uncounted, ...counting }, qu
   const empty = query.q ? "no task matches" : `${group ? `${group} has` : "There are"} no tasks. A task is the tag of a message.`;
   return {
     title: group ? `Tasks of the group ${group}` : "Tasks", top: findingList(groupFindings(findings, !group)),
-    filter: list, choice: [chooser("group", [{ name: "" }, ...choices], group), sinceOf(counting)],
+    filter: list, choice: [chooser("group", { rows: [{ name: "" }, ...choices.rows], found: choices.found + 1 }, group), sinceOf(counting)],
     content: [
       uncounted ? el("p", { class: "warn" }, `There was no time to count the current jobs of ${plural(uncounted, "group")}. Choose a group to see them.`) : "",
-      table(columns, rows, empty, (x) => x.notes[0]?.level === "bad" && "failing", notesOf), more(list),
+      table(columns, list, empty, { classOf: (x) => x.notes[0]?.level === "bad" && "failing", notesOf }),
       rows.length ? note("The columns from ready to dead count current jobs. The next ones count attempts, and an attempt is lost if its worker dies. ",
         "Run times cover all attempts, also failed ones, and can include 80 ms of prefetching. Times cover the last 30 to 60 minutes.",
         rows.some((x) => Object.values(x.at_least).includes(true)) ? " The broker stops counting jobs at 100\u202f000, so numbers with ≥ may be higher." : "") : "",
@@ -94,13 +94,13 @@ async function oneTask({ group, list, findings, done, workers, at_least: atLeast
     actions: el("a", { href: address("search", { text: filterOf(x) }) }, "Find its jobs"),
     content: [
       section("Retrying jobs", errorsOfTask("retrying", retrying, q)), section("Dead letters", errorsOfTask("failed", dead, q)),
-      section("Leased jobs", leased.list.rows.length && [leaseTable(group, leased.list.rows.slice(0, 20), "", false),
-        leased.list.found > 20 ? el("p", {}, el("a", { href: pageOf("leased", group, x) }, `all ${number(leased.list.found)}`)) : ""]),
+      section("Leased jobs", leased.list.rows.length && leaseTable(group, { ...leased.list, rows: leased.list.rows.slice(0, 20) }, "",
+        el("a", { href: pageOf("leased", group, x) }, "All leases"))),
       section("Newest done jobs", done.length && table([
         { title: "message", cell: (job) => messageLink(job.id) }, payloadColumn,
         { title: "done", cell: (job) => ago(job.done) }, { title: "ran", class: "number", cell: (job) => timeOf(job.ran_s) },
       ], done)),
-      section("Workers", table([{ title: "consumer", cell: (id) => consumerName(id) }], workers, "No running worker has declared this task.")),
+      section("Workers", table([{ title: "consumer", cell: (id) => consumerName(id) }], workers, "No running worker has declared this task.", { rest: "" })),
     ],
   };
 }

@@ -3,7 +3,7 @@ import { createGroupButton, createTopicButton, sendButton } from "./forms.js";
 import { payloadColumn } from "./payload.js";
 import { address } from "./place.js";
 import { gapsOf } from "./search.js";
-import { ago, count, el, messageLink, messages, more, note, number, plural, table, taskColumn } from "./show.js";
+import { ago, count, el, messageLink, messages, note, number, plural, table, taskColumn } from "./show.js";
 
 export async function topics(query) {
   if (query.topic) return stored(query);
@@ -27,23 +27,22 @@ export async function topics(query) {
   }
   return {
     title: "Topics", actions: [sendButton(), createTopicButton()], filter: list,
-    content: [table(columns, list.rows, query.q ? "no topic matches" : "There is no topic yet."), more(list)],
+    content: table(columns, list, query.q ? "no topic matches" : "There is no topic yet."),
   };
 }
 
 async function stored(query) {
-  const { list, queues, looked, searched, unreadable, delayed, unique } = await ask("stored", query);
-  const listed = searched ? "The whole topic is searched for the key"
-    : `Up to 10 of each ${looked < queues ? `of the first ${looked} queues` : "queue"}`;
-  const noMatch = searched?.gaps.length === 0 ? "no message matches" : noListedMatch;
+  const { list, searched, unreadable, delayed, unique } = await ask("stored", query);
+  const readsAll = !!(query.q || query.sort);
+  const noMatch = searched?.gaps.length ? "no match among the messages that were searched" : "no message matches";
   return {
-    once: !!searched, title: `${searched ? "Messages" : "Newest messages"} of ${query.topic}`,
+    once: readsAll, title: `${readsAll ? "Messages" : "Newest messages"} of ${query.topic}`,
     actions: query.topic.startsWith("%") ? [] : [sendButton(query.topic), createGroupButton(query.topic)],
     top: [el("p", {}, el("a", { href: address("topics") }, "← all topics")),
-      note(`${listed}, including done messages. Viewing does not consume them.`, leftOut(unreadable)),
+      note("The list includes done messages. Viewing does not consume them.", leftOut(unreadable)),
       +delayed > 0 ? el("p", {}, el("a", { href: address("delayed", { topic: query.topic }) }, plural(delayed, "delayed message")), " will be listed here when due.") : "",
       searched ? gapsOf(searched, query) : ""],
-    filter: list, content: [storedMessages(list.rows, query.q ? noMatch : +delayed > 0 ? "no message is due yet" : "the topic has no messages"), more(list),
+    filter: list, content: [storedMessages(list, query.q ? noMatch : +delayed > 0 ? "no message is due yet" : "the topic has no messages"),
       ...uniqueRules(unique)],
   };
 }
@@ -57,10 +56,9 @@ function uniqueRules(rows) {
 // leftOut is the sentence about the damaged messages that a list lacks.
 export const leftOut = (n) => (n === "0" ? "" : ` The list leaves out ${messages(n)} that could not be read.`);
 
-export const noListedMatch = "None of the listed messages matches. To search all messages, use the field in the header.";
-
 // storedMessages is a table of messages as they stand in their queues.
-export function storedMessages(rows, empty) {
+export function storedMessages(list, empty) {
+  const { rows } = list;
   return table([
     { title: "message", cell: (x) => messageLink(x.id) },
     payloadColumn,
@@ -69,5 +67,5 @@ export function storedMessages(rows, empty) {
     ...(rows.some((x) => x.priority !== "normal") ? [{ title: "priority", field: "priority", cell: (x) => x.priority }] : []),
     { title: "queue", field: "queue", class: "number", cell: (x) => number(x.queue) },
     { title: "offset", field: "offset", class: "number", cell: (x) => number(x.offset) },
-  ], rows, empty);
+  ], list, empty);
 }
