@@ -137,45 +137,118 @@ func TestAScheduleTicksOnlyWhileItsShardOwnsIt(t *testing.T) {
 	r.wantCounts(4, 0, 0)
 }
 
+func TestANewShardNeedsANameThatSendersCanWrite(t *testing.T) {
+	r := newRig(t, nil)
+	fresh := r.o
+	fresh.Dir, fresh.Shard = t.TempDir(), "eu west"
+	e, err := Open(fresh)
+	if err == nil {
+		e.Abort()
+	}
+	if !strings.Contains(fmt.Sprint(err), `no sender could name the shard "eu west"`) {
+		t.Errorf("a new directory: %v", err)
+	}
+	r.dial().send("jobs", codec.Message{})
+	r.commit()
+	r.o.Shard = "eu west"
+	r.restart()
+	r.dial().wantStored("with existing data", "jobs", codec.Message{})
+}
+
+// growShards checks whether the shard a may share its keys with b.
+var growShards = &protocol.SetShardsRequest{DryRun: true, Name: "a", Names: twoShards}
+
 func TestAShardKeepsKeysThatAreInUse(t *testing.T) {
-	grow := &protocol.SetShardsRequest{DryRun: true, Name: "a", Names: twoShards}
-	t.Run("open jobs", func(t *testing.T) {
-		r := newRig(t, nil)
-		c, session := r.keyed(protocol.GroupRules{Ordered: true})
-		c.setShards("a", "a")
-		wantRefusal := func() { c.wantRefusal(protocol.OpSetShards, grow, protocol.Invalid, "open jobs of group g") }
-		c.take(session, 1)
-		c.sendKeys("k", "k")
-		for range 2 {
+	moving := keyOfShard("b", "")
+	for name, rules := range map[string]protocol.GroupRules{"ordered": {Ordered: true}, "limited": {MaxPerKey: 1}} {
+		t.Run("open jobs in a group that is "+name, func(t *testing.T) {
+			r := newRig(t, nil)
+			c, session := r.keyed(rules)
+			c.setShards("a", "a")
+			wantRefusal := func() { c.wantRefusal(protocol.OpSetShards, growShards, protocol.Invalid, "open jobs of group g") }
+			c.take(session, 1)
+			c.sendKeys(moving, moving)
+			for range 2 {
+				wantRefusal()
+				_, receipts := c.take(session, 2)
+				wantRefusal()
+				c.ack(session, receipts...)
+			}
+			c.ok(protocol.OpSetShards, 0, growShards, nil)
+			delayed := after(time.Hour, "delayed")
+			delayed.OrderKey = moving
+			c.send("jobs", delayed)
 			wantRefusal()
-			_, receipts := c.take(session, 2)
-			wantRefusal()
-			c.ack(session, receipts...)
-		}
-		c.ok(protocol.OpSetShards, 0, grow, nil)
-		c.send("jobs", after(time.Hour, "delayed"))
-		wantRefusal()
-		c.ok(protocol.OpSetShards, 0, &protocol.SetShardsRequest{Force: true, Name: "a", Names: []string{"a", "b", "c"}}, nil)
-		c.setShards("a", twoShards...) // it only gains keys
-	})
+			c.ok(protocol.OpSetShards, 0, &protocol.SetShardsRequest{Force: true, Name: "a", Names: []string{"a", "b", "c"}}, nil)
+			c.setShards("a", twoShards...) // it only gains keys
+		})
+	}
 	t.Run("a key within its window", func(t *testing.T) {
 		r := newRig(t, nil)
 		c := r.dial()
-		c.send("jobs", keyed("k", ""))
-		c.wantRefusal(protocol.OpSetShards, grow, protocol.Invalid, "topic jobs has live unique keys")
+		c.send("jobs", codec.Message{OrderKey: moving, UniqueKey: keyOfShard("a", "")})
+		c.wantRefusal(protocol.OpSetShards, growShards, protocol.Invalid, "topic jobs has live unique keys")
 		r.clock.add(protocol.DefaultUniqueKeyMs*time.Millisecond + time.Second)
 		r.e.Tick()
-		c.ok(protocol.OpSetShards, 0, grow, nil)
+		c.ok(protocol.OpSetShards, 0, growShards, nil)
+	})
+	t.Run("the key of a delayed job", func(t *testing.T) {
+		r := newRig(t, nil)
+		c, delayed := r.dial(), after(time.Hour, "delayed")
+		delayed.UniqueKey = moving
+		c.send("jobs", delayed)
+		r.clock.add(protocol.DefaultUniqueKeyMs*time.Millisecond + time.Second)
+		r.e.Tick()
+		c.wantRefusal(protocol.OpSetShards, growShards, protocol.Invalid, "topic jobs has live unique keys")
 	})
 	t.Run("a key until its job ends", func(t *testing.T) {
 		r := newRig(t, nil)
 		c, session := r.keyed(protocol.GroupRules{})
 		c.ok(protocol.OpPutTopic, 0, putUniqueUntil("jobs", protocol.UniqueUntilEnded), nil)
-		c.send("jobs", keyed("k", ""))
+		c.send("jobs", keyed(moving, ""))
 		r.commit()
 		_, receipts := c.take(session, 1)
-		c.wantRefusal(protocol.OpSetShards, grow, protocol.Invalid, "live unique keys")
+		c.wantRefusal(protocol.OpSetShards, growShards, protocol.Invalid, "live unique keys")
 		c.ack(session, receipts...)
-		c.ok(protocol.OpSetShards, 0, grow, nil)
+		c.ok(protocol.OpSetShards, 0, growShards, nil)
 	})
+}
+
+func TestOnlyKeysThatMoveKeepAShardFromItsNewList(t *testing.T) {
+	const severalPages = 2100
+	staying, moving, token := keyOfShard("a", ""), keyOfShard("b", ""), keyOfShard("b", "token")
+	born := []codec.Property{{Name: codec.PropertyGatewayBorn, Value: "1 host"}}
+	harmless := []codec.Message{
+		{}, {Key: moving}, {OrderKey: staying, UniqueKey: moving}, {UniqueKey: staying},
+		{UniqueKey: keyOfShard("b", "id#"), Properties: born},
+		{UniqueKey: token, Properties: []codec.Property{{Name: codec.PropertyGeneratedKey, Value: token}}},
+		{OrderKey: keyOfShard("b", codec.GatewayQueuePrefix), UniqueKey: "classic#1", Properties: born},
+	}
+	for n := range severalPages {
+		harmless = append(harmless, codec.Message{OrderKey: staying, UniqueKey: fmt.Sprint("u", n)})
+	}
+	for name, last := range map[string]codec.Message{
+		"open jobs of group g": {OrderKey: moving}, "live unique keys": {Key: moving, UniqueKey: "last"},
+	} {
+		for _, delayMs := range []uint64{0, 30 * 24 * 3600_000} {
+			r := newRig(t, nil)
+			c, session := r.keyed(protocol.GroupRules{Ordered: true})
+			c.setShards("a", "a")
+			c.take(session, 1)
+			send := func(messages ...codec.Message) {
+				messages = slices.Clone(messages)
+				for i := range messages {
+					messages[i].Delayed, messages[i].DeliverAt = delayMs > 0, delayMs
+				}
+				for batch := range slices.Chunk(messages, 500) {
+					c.send("jobs", batch...)
+				}
+				r.commit()
+			}
+			send(harmless...)
+			c.ok(protocol.OpSetShards, 0, growShards, nil)
+			send(last)
+			c.wantRefusal(protocol.OpSetShards, growShards, protocol.Invalid, name)
+		}
+	}
 }

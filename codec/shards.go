@@ -84,8 +84,12 @@ func (v *View) FitsAnyShard(routingKey []byte) bool {
 	if generated := v.property(PropertyGeneratedKey); generated != nil && bytes.Equal(generated, routingKey) {
 		return true
 	}
-	hasGatewayKey := len(v.OrderKey)+len(v.Key) == 0 && bytes.IndexByte(v.UniqueKey, '#') > 0
-	return hasGatewayKey && v.property(PropertyGatewayBorn) != nil
+	return len(v.OrderKey)+len(v.Key) == 0 && v.HasGatewayUniqueKey()
+}
+
+// HasGatewayUniqueKey reports whether the gateway has made the unique key from the id that a RocketMQ client has sent.
+func (v *View) HasGatewayUniqueKey() bool {
+	return bytes.IndexByte(v.UniqueKey, '#') > 0 && v.property(PropertyGatewayBorn) != nil
 }
 
 // property returns the value of a property, or nil if the message does not have it.

@@ -92,18 +92,18 @@ func (st *State) CheckSend(topicSlot uint32, s *Sending, tagHash uint64, stampMs
 	return st.CheckKey(topicSlot, s.Key, tagHash, stampMs, now)
 }
 
-// TopicWithLiveKey returns a topic in which a send could now be a duplicate. It looks at every key that may be live.
-func (st *State) TopicWithLiveKey(stampMs int64, now Now) (topicSlot uint32, ok bool) {
-	for k := range st.Stored.MaybeLiveKeys(stampMs) {
-		slot := st.Topics.SlotOf(k.Topic)
-		if st.Topics.HoldsDeadLetters(slot) { // only the broker sends to it
-			continue
-		}
-		if v, _ := st.CheckKey(slot, k.Hash, k.TagHash, stampMs, func() Now { return now }); v == KeyTaken {
-			return slot, true
+// HoldersOfLiveKeys returns the messages of which a send could now be a duplicate, except those that are still delayed.
+// A Queue with PlaceDelayed means that the place of a message is unknown. from, limit and next are as for
+// dedup.Table.MaybeLiveKeys.
+func (st *State) HoldersOfLiveKeys(from uint32, limit int, stampMs int64, now Now) (holders []MessageName, next uint32) {
+	keys, next := st.Stored.MaybeLiveKeys(from, limit, stampMs)
+	for _, k := range keys {
+		v, _ := st.CheckKey(st.Topics.SlotOf(k.Topic), k.Hash, k.TagHash, stampMs, func() Now { return now })
+		if v == KeyTaken && (k.Holder.Number == 0 || !st.Delayed.Pending(k.Holder.Number)) {
+			holders = append(holders, MessageName{Topic: k.Topic, Queue: k.Holder.Queue, Offset: k.Holder.Offset})
 		}
 	}
-	return 0, false
+	return holders, next
 }
 
 // outlastsWindow reports whether the unfinished job of an expired key may still hold it.

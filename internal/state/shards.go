@@ -52,6 +52,16 @@ func (s *Shards) MayLoseKeys(next *Shards) bool {
 	return !isNew(next.Name) && (slices.ContainsFunc(next.Names, isNew) || !slices.Contains(next.Names, next.Name))
 }
 
+// LosesKey reports whether a routing key belongs to this broker now, and to another shard under the list next. A broker
+// without a list has all keys. s may be nil.
+func (s *Shards) LosesKey(next *Shards, key []byte) bool {
+	return (s == nil || !s.AwaitsList() && s.ownsKey(key)) && !next.ownsKey(key)
+}
+
+func (s *Shards) ownsKey(key []byte) bool {
+	return s.Names[protocol.ShardOfKey(s.Names, key)] == s.Name
+}
+
 // applyShards applies a SHARDS record.
 func (st *State) applyShards(r *codec.Shards) {
 	next := &Shards{Name: string(r.Name)}

@@ -109,7 +109,7 @@ type Reader struct {
 	PeekWorkers, FindWorkers request.Workers
 	// ScanWorkers serve only scans.
 	ScanWorkers request.Workers
-	// CensusWorkers has one worker, so that only one census of jobs runs at a time.
+	// CensusWorkers has one worker, so that only one census of jobs, or check of keys that move, runs at a time.
 	CensusWorkers request.Workers
 	scans         scanQueue
 	ages          ageReads

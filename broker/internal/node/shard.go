@@ -5,6 +5,7 @@ import (
 
 	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/internal/storage/journal"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // ShardName returns the name of the broker's shard, or "" if it is none. It needs no lock.
@@ -15,10 +16,24 @@ func (rd *Reader) ShardName() string {
 	return rd.node.Options.Shard
 }
 
-// CheckShardName returns an error if the log belongs to another shard than the options name. It needs no lock.
-func (nd *Node) CheckShardName() error {
-	if stored, wanted := nd.ShardName(), nd.Options.Shard; wanted != "" && wanted != stored {
+// CheckShardName returns an error if the log belongs to another shard than the options name, or if a new shard would get a
+// name that no list can hold. It takes the lock.
+func (nd *Node) CheckShardName() (err error) {
+	stored, wanted := nd.ShardName(), nd.Options.Shard
+	if wanted == "" {
+		return nil
+	}
+	if wanted != stored {
 		return fmt.Errorf("the data in %s belongs to shard %q, but the setting shard is %q", nd.Options.Dir, stored, wanted)
+	}
+	nd.Hold(func(*journal.Tx) {
+		if nd.State.Shards() == nil && nd.State.Topics.Count() == 0 {
+			err = protocol.CheckName("shard", wanted)
+		}
+	})
+	if err != nil {
+		_, why := protocol.Refusal(err)
+		return fmt.Errorf("no sender could name the shard %q: %s", wanted, why.Message)
 	}
 	return nil
 }

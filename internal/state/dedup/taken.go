@@ -2,7 +2,6 @@ package dedup
 
 import (
 	"fmt"
-	"iter"
 
 	"github.com/leasemq/leasemq/codec"
 )
@@ -45,32 +44,26 @@ type TopicKey struct {
 	Topic   uint32
 	Hash    KeyHash
 	TagHash uint64
+	Holder  Holder
 }
 
-// MaybeLiveKeys yields the keys that have not expired at wallMs, and those that a job may hold beyond their window.
-func (t *Table) MaybeLiveKeys(wallMs int64) iter.Seq[TopicKey] {
-	return func(yield func(TopicKey) bool) {
-		lists := []list{t.kept.list}
-		for _, slot := range t.byTopic {
-			for _, l := range t.topics.At(slot).lists {
-				if l.tail != 0 {
-					lists = append(lists, l)
-				}
-			}
+// MaybeLiveKeys returns a page of the keys that have not expired at wallMs, or that a job may hold beyond their window. It
+// examines limit keys from the index from on, which is 1 for the first page. next is 0 after the last page.
+func (t *Table) MaybeLiveKeys(from uint32, limit int, wallMs int64) (keys []TopicKey, next uint32) {
+	for i := from; i < t.keys.End(); i++ {
+		if limit--; limit < 0 {
+			return keys, i
 		}
-		for _, l := range lists {
-			for i := l.tail; i != 0; i = t.keys.At(i).prev { // the newest key is the most likely to be live
-				k := t.keys.At(i)
-				topic, tagHash := t.topics.At(k.topic), t.jobAt(i).TagHash
-				if topic.dropped || wallMs >= k.expiresMs && !t.kept.outlasts(topic.id, k.holder(t.jobs), tagHash) {
-					continue
-				}
-				if !yield(TopicKey{topic.id, k.hash, tagHash}) {
-					return
-				}
-			}
+		if !t.keys.Used(i) {
+			continue
+		}
+		k := t.keys.At(i)
+		topic, tagHash, holder := t.topics.At(k.topic), t.jobAt(i).TagHash, k.holder(t.jobs)
+		if !topic.dropped && (wallMs < k.expiresMs || t.kept.outlasts(topic.id, holder, tagHash)) {
+			keys = append(keys, TopicKey{topic.id, k.hash, tagHash, holder})
 		}
 	}
+	return keys, 0
 }
 
 // markTaken marks key i, which is kept.

@@ -45,7 +45,7 @@ func (s Schedule) Put(ctx context.Context, c *client.Client, log *slog.Logger) e
 	case put.Changed:
 		// The answer names the next tick even if only another shard would send it.
 		if stored, _ := find(ctx, c, s.Name); stored.Problem != "" {
-			log.Warn("put a schedule that does not tick here", "reason", stored.Problem, "hint", "with shards, every shard needs the same workers")
+			log.Warn("put a schedule that does not tick here", "reason", stored.Problem, "hint", "with shards, leasemq shard check tells whether the right shard has it")
 		} else {
 			log.Info("put a schedule", "next", put.Next)
 		}

@@ -190,7 +190,7 @@ func (sc *Schedules) Overrides(d *Declared, stored *state.Schedule, whyNot strin
 	case shards.AwaitsList():
 		add("no ticks here", "the shard has no list of shards yet")
 	case !shards.Owns(stored):
-		add("no ticks here", "it ticks only on shard "+shards.OwnerOf(stored)+", so every shard needs the same workers")
+		add("no ticks here", "it ticks only on shard "+shards.OwnerOf(stored)+"; leasemq shard check tells whether that shard has it")
 	}
 	if other := sc.State.Schedules.Named(d.Name); other != nil && other != stored && string(codec.Tag(other.Message)) == d.Name {
 		add("named "+name, "a task with this name also has a schedule on another topic; if the task has moved from there, "+
