@@ -83,6 +83,8 @@ type Options struct {
 	// with ErrWrongShard, and accepts a broker without a name. DialShards sets it.
 	Shard string
 
+	shardList *shardList // set by DialShards
+
 	// Dialer opens the underlying connection. TLS runs on top of it. Default: TCP. If it connects through a proxy, also
 	// set BehindProxy. Dialer gets each address as it was given to Dial, so a host name counts as one address.
 	Dialer func(ctx context.Context, addr string) (net.Conn, error)

@@ -14,10 +14,12 @@ import (
 type (
 	clientInternals   struct{ Owner *Client }
 	producerInternals struct{ Owner *Producer }
+	shardedInternals  struct{ Owner *ShardedProducer }
 	deliveryInternals struct{ Owner *Delivery }
 
 	clientDoor   = clienthook.Door[clientInternals]
 	producerDoor = clienthook.Door[producerInternals]
+	shardedDoor  = clienthook.Door[shardedInternals]
 	deliveryDoor = clienthook.Door[deliveryInternals]
 
 	stepChange = clienthook.StepChange[Message]
@@ -27,6 +29,7 @@ type (
 var (
 	_ clientInternals   = clienthook.Of(&Client{clientDoor: clientDoor{}})
 	_ producerInternals = clienthook.Of(&Producer{producerDoor: producerDoor{}})
+	_ shardedInternals  = clienthook.Of(&ShardedProducer{shardedDoor: shardedDoor{}})
 	_ deliveryInternals = clienthook.Of(&Delivery{deliveryDoor: deliveryDoor{}})
 )
 
@@ -52,6 +55,15 @@ func (c clientInternals) ShareWill(share clienthook.ShareSocket) {
 }
 
 func (c clientInternals) IsUp() bool { return c.Owner.isUp() }
+
+// ListDifference is for a client of DialShards. It says how the shard's list differs from the sender's, or returns "".
+func (c clientInternals) ListDifference() string { return c.Owner.link.opts.shardList.difference() }
+
+// CheckShardList returns the error of DialShards for a malformed list. It needs no client.
+func (clientInternals) CheckShardList(list string) error {
+	_, _, err := splitShards(list)
+	return err
+}
 
 func (c clientInternals) GroupRules(ctx context.Context, name string) (protocol.GroupRules, error) {
 	return c.Owner.groupRules(ctx, name)
@@ -104,6 +116,13 @@ func (p producerInternals) SendInKeyOrder(ctx context.Context, topic string, mes
 }
 
 func (p producerInternals) ReportUnsent(topic string, err error) { p.Owner.reportUnsent(topic, err) }
+
+// CompressOnlySmallBodies applies producerInternals.CompressOnlySmallBodies to the producer of each shard.
+func (p shardedInternals) CompressOnlySmallBodies() {
+	for _, producer := range p.Owner.producers {
+		producerInternals{producer}.CompressOnlySmallBodies()
+	}
+}
 
 // StepSupport returns what the pop has said about the job's steps. Only tests may change it.
 func (d deliveryInternals) StepSupport() *clienthook.StepSupport { return &d.Owner.stepSupport }

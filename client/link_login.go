@@ -208,6 +208,17 @@ func checkIterations(text string) error {
 
 // connect returns a connection that is ready for calls. It has exchanged HELLO, and logged in if the broker has users.
 func (l *link) connect(ctx context.Context) (*conn, error) {
+	c, err := l.openAndLogIn(ctx)
+	if err == nil && l.opts.shardList != nil {
+		err = l.opts.shardList.read(ctx, c)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+func (l *link) openAndLogIn(ctx context.Context) (*conn, error) {
 	c, err := l.open(ctx)
 	if err == nil {
 		err = c.supersede(ctx)

@@ -34,6 +34,7 @@ const firstAttemptWithin = 2 * time.Second
 //
 // A shard that is down delays DialShards for at most 2 s, and is then connected in the background. With
 // Options.ConnectInBackground, DialShards waits for none. Options.DialFor and Options.Shard are ignored.
+// Each connection to a shard that has stored another list logs a warning.
 //
 // Errors: ErrInvalid for a malformed list; ErrWrongShard; an error of Dial if a retry cannot fix it, or if every shard
 // has refused the connection.
@@ -46,6 +47,8 @@ func DialShards(ctx context.Context, list string, o Options) (*Shards, error) {
 	failures := make([]error, len(names))
 	var dialing sync.WaitGroup
 	for i, name := range names {
+		o := o
+		o.shardList = &shardList{names: names}
 		dialing.Go(func() { s.clients[i], failures[i] = dialShard(ctx, name, addrs[name], o) })
 	}
 	dialing.Wait()

@@ -19,6 +19,7 @@ import (
 	"github.com/leasemq/leasemq/client/step"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
+	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
@@ -31,11 +32,12 @@ type shardTest struct {
 	*testing.T
 	houses map[string]*house
 	lines  map[string]*line
+	log    *logtest.Buffer // of all senders
 }
 
 func withShards(t *testing.T, f func(s *shardTest)) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &shardTest{t, map[string]*house{}, map[string]*line{}}
+		s := &shardTest{t, map[string]*house{}, map[string]*line{}, new(logtest.Buffer)}
 		for _, name := range []string{"a", "b", "c"} {
 			h := &house{t: t, options: broker.Options{
 				Dir: testdir.New(t), IO: mmaplog.IOStaged, Fsync: mmaplog.SyncNever, SegmentBytes: 4 << 20, RingBytes: 4 << 20, Shard: name,
@@ -55,7 +57,7 @@ func withShards(t *testing.T, f func(s *shardTest)) {
 
 func (s *shardTest) tryDial(list string) (*client.Shards, error) {
 	shards, err := client.DialShards(s.Context(), list, client.Options{
-		Logger: slog.New(slog.DiscardHandler),
+		Logger: slog.New(slog.NewTextHandler(s.log, nil)),
 		Dialer: func(ctx context.Context, addr string) (net.Conn, error) { return s.lines[addr].dial(ctx, addr) },
 	})
 	if err == nil {
@@ -184,6 +186,45 @@ func TestOnlyTheKeysOfAShardThatIsDownFail(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestMessagesWithoutAKeyAvoidAShardThatHasReturnedEmpty(t *testing.T) {
+	withShards(t, func(s *shardTest) {
+		shards := s.dial(threeShards)
+		p := shards.Producer(client.ProducerOptions{Create: true})
+		sendToB := func() (n int) {
+			for range 100 {
+				sent, err := p.Send(s.Context(), &client.Message{Topic: "jobs"})
+				if mustSucceed(s.T, err); sent.Shard == "b" {
+					n++
+				}
+				time.Sleep(50 * time.Millisecond)
+			}
+			return n
+		}
+		s.houses["b"].options.Dir = testdir.New(s.T)
+		s.houses["b"].restart(time.Second, s.lines["b"])
+		time.Sleep(time.Minute)
+		if n := sendToB(); n > 0 || !strings.Contains(s.log.String(), "shard b has no list") {
+			s.Errorf("the empty shard has got %d messages; the log:\n%s", n, s.log)
+		}
+		mustSucceed(s.T, plumbing.SetShards(s.Context(), shards.Client("b"), &protocol.SetShardsRequest{Name: "b", Names: shards.Names()}))
+		if sendToB() == 0 {
+			s.Error("the shard gets no messages although it has its list")
+		}
+	})
+}
+
+func TestASenderNamesAShardThatReturnsWithAnOldList(t *testing.T) {
+	withShards(t, func(s *shardTest) {
+		shards, old := s.dial(threeShards), &protocol.SetShardsRequest{Name: "b", Names: []string{"a", "b"}}
+		mustSucceed(s.T, plumbing.SetShards(s.Context(), shards.Client("b"), old))
+		s.houses["b"].restart(time.Second, s.lines["b"])
+		time.Sleep(time.Minute)
+		if log := s.log.String(); strings.Count(log, "has the list") != 1 || !strings.Contains(log, "shard b has the list a,b instead of a,b,c") {
+			s.Errorf("the log:\n%s", log)
+		}
+	})
 }
 
 func TestARestartOfAShardKeepsTheOrderAndHoldsUpNoOther(t *testing.T) {

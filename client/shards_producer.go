@@ -12,8 +12,10 @@ import (
 // SendResult.Shard. It is safe for concurrent use, and is a task.Sender.
 //
 // A message with a key never goes to another shard. While its shard is down, it waits or fails as with a Producer. A
-// message without a key goes to a random shard that is connected, and stays with that shard if it fails.
+// message without a key goes to a random shard that is connected and stores messages, and stays with that shard if it
+// fails.
 type ShardedProducer struct {
+	shardedDoor
 	shards    *Shards
 	producers []*Producer
 	failFast  bool
@@ -40,11 +42,18 @@ func (p *ShardedProducer) route(m *Message) int {
 	return p.anyShard()
 }
 
-// anyShard picks one of the shards that are up, with equal chances, or any shard if none is up.
+// anyShard picks one of the shards that can store a message now, with equal chances. If there is none, it picks one that
+// is up, whose refusal says why, or else any.
 func (p *ShardedProducer) anyShard() int {
-	chosen, numUp := rand.N(len(p.producers)), 0
+	chosen, numReady, numUp := rand.N(len(p.producers)), 0, 0
 	for i, c := range p.shards.clients {
-		if c.isUp() {
+		switch {
+		case !c.isUp():
+		case !c.awaitsList():
+			if numReady++; rand.N(numReady) == 0 {
+				chosen = i
+			}
+		case numReady == 0:
 			if numUp++; rand.N(numUp) == 0 {
 				chosen = i
 			}

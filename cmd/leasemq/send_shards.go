@@ -49,6 +49,9 @@ func (a *app) dialSendTarget(ctx context.Context, f *sendFlags) (*sendTarget, er
 	t := &sendTarget{producer: shards.Producer(o), clients: map[string]*client.Client{}}
 	for _, name := range shards.Names() {
 		t.clients[name] = shards.Client(name)
+		if difference := clienthook.Of(t.clients[name]).ListDifference(); difference != "" {
+			a.note("leasemq: %s; run leasemq shard check", difference)
+		}
 	}
 	answering, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()

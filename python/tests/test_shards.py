@@ -134,6 +134,28 @@ def test_fail_fast_does_not_wait_for_a_shard_that_is_down(brokers):
         wait_for(is_back, "the shard")
 
 
+@pytest.mark.parametrize("is_async", [False, True])
+def test_messages_without_a_key_avoid_a_shard_that_has_returned_empty(brokers, caplog, is_async):
+    with (
+        Broker(flags=["--shard", "b"], timeout=PATIENCE) as empty,
+        leasemq.Sender(shards=listed(brokers | {"b": empty}), timeout=PATIENCE) as sender,
+    ):
+        send = (lambda *args: asyncio.run(sender.asend(*args))) if is_async else sender.send
+        assert {send("t", n).shard for n in range(60)} == {"a", "c"}
+        with pytest.raises(leasemq.Refused, match="leasemq shard set"):
+            sender.send("t", 1, key=key_of("b"))
+        assert caplog.text.count("shard b has no list") == 1
+        empty.run("shard", "set", listed(brokers | {"b": empty}))
+        wait_for(lambda: send("t", 1).shard == "b", "a message for the shard")
+
+
+def test_a_sender_names_a_shard_with_another_list(brokers, caplog):
+    brokers["b"].run("shard", "set", "--force", listed({"b": brokers["b"]}))
+    with leasemq.Sender(shards=listed(brokers), timeout=PATIENCE) as sender:
+        sender.send_batch("t", [leasemq.Message(1, key=key_of(name)) for name in "abc"])
+    assert caplog.messages == ["shard b has the list b instead of a,b,c; run leasemq shard check"]
+
+
 def test_a_message_that_may_be_stored_goes_to_no_other_shard():
     router, results = Router("abc"), {}
     (part,) = router.divide([leasemq.Message(1), leasemq.Message(2)], results)

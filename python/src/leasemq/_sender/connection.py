@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import codecs
 import contextlib
+import logging
 import os
 import secrets
 import socket
@@ -73,6 +74,7 @@ TEMPORARY = (
     Status.TIMEOUT,
     Status.THROTTLED,
 )
+_log = logging.getLogger("leasemq")
 
 
 class Connection:
@@ -107,12 +109,30 @@ class Connection:
             self._greet_any(search, context, settings.get(_settings.SERVER_NAME), timeout)
             if self.limits.features & wire.FEATURE_LOGIN:
                 self._log_in(settings, timeout)
+            if self._home.shards:
+                self._compare_shard_lists(timeout)
         except BaseException:
             self.close()
             raise
         self._probing = bool(self.limits.features & wire.FEATURE_CLUSTER)
         self._cluster |= self._probing
         self._recheck_at = self._home.next_recheck()
+
+    def _compare_shard_lists(self, timeout: float) -> None:
+        """Warns once if the shard has another list than the Sender, as after a restore of an old backup."""
+        home = self._home
+        try:
+            stored = wire.parse_shard_list(self.call(wire.SHOW_SHARDS, b"", timeout))
+        except StatusError as error:
+            if error.status == Status.THROTTLED:  # the sends get their own answers
+                return
+            raise
+        if stored is None or stored == home.stored_shards:
+            return
+        home.stored_shards = stored
+        if stored != home.shards:
+            has = f"the list {','.join(stored)} instead of {','.join(home.shards)}" if stored else "no list"
+            _log.warning("shard %s has %s; run leasemq shard check", home.shard, has)
 
     def _greet_any(self, search: Search, context: ssl.SSLContext | None, name: str | None, timeout: float) -> None:
         """Tries each endpoint at most once, and keeps a connection to the Sender's cluster."""

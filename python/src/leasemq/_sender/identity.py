@@ -13,6 +13,7 @@ from __future__ import annotations
 import logging
 import math
 import time
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from .endpoints import Endpoint, Resolver, count_nodes
@@ -64,8 +65,10 @@ class Search:
 class Home:
     """What all connections of a Sender know of their cluster. It has no lock, because a forked child inherits it."""
 
-    def __init__(self, shard: str = "") -> None:
+    def __init__(self, shard: str = "", shards: Sequence[str] = ()) -> None:
         self.shard = shard  # the name that a broker must have, if it has one
+        self.shards = sorted(shards)  # the list that it should have stored
+        self.stored_shards = self.shards  # the list that it had at the latest connection
         self.identity = ""  # empty until a broker has stated one
         self._provisional = True  # until half of the addresses have stated the identity, a majority can overrule it
         self._left = ""  # the identity that the Sender has had to leave, and to which it returns if it can

@@ -59,6 +59,7 @@ class Sender:
 
     # A subclass may have a router of its own, so the names that concern shards are mangled.
     __own_shard = ""  # set if this is the Sender of one shard
+    __shard_names: Sequence[str] = ()  # of all shards, if __own_shard is set
 
     def __init__(
         self,
@@ -393,7 +394,7 @@ class Sender:
         self.__shards: Mapping[str, Sender] = {name: Sender(timeout=self._timeout) for name in addresses}
         for name, shard in self.__shards.items():
             shard._given, shard.__own_shard = given | {_settings.ADDR: addresses[name]}, name
-            shard._send_hooks = self._send_hooks
+            shard.__shard_names, shard._send_hooks = list(addresses), self._send_hooks
 
     def _routes_to_shards(self) -> bool:
         return bool(self.__shards) and not self._stand_in
@@ -487,7 +488,7 @@ class Sender:
     def _new_queue[Q: SendQueue | RequestQueue](
         self, kind: Callable[[Mapping[str, str], float, Home], Q], settings: Mapping[str, str]
     ) -> Q:
-        home = self._homes.setdefault(settings.get(_settings.ADDR, ""), Home(self.__own_shard))
+        home = self._homes.setdefault(settings.get(_settings.ADDR, ""), Home(self.__own_shard, self.__shard_names))
         return kind(settings, self._timeout, home)
 
     def _send_queue(self) -> SendQueue | StandIn:

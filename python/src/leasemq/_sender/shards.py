@@ -68,7 +68,7 @@ class Part:
     is_impatient: bool
     """The attempt fails as soon as the shard cannot be reached."""
     alternatives: Sequence[str] = ()
-    """The shards that can take the messages if this one is unreachable. Only messages without a key have any."""
+    """The shards that can take the messages if this one cannot. Only messages without a key have any."""
     began: float = field(default_factory=time.monotonic)
 
     def select[T](self, messages: Sequence[T]) -> list[T]:
@@ -118,7 +118,9 @@ class Router:
         else:
             self._avoided_until.pop(part.shard, None)
             self._probe_at.pop(part.shard, None)
-        not_stored = [i for i in part.indexes if isinstance(results[i], Unavailable)]
+        if any(map(_awaits_list, outcomes)):
+            self._avoided_until[part.shard] = time.monotonic() + _MIN_AVOID_SECONDS
+        not_stored = [i for i in part.indexes if isinstance(results[i], Unavailable) or _awaits_list(results[i])]
         return self._anywhere(not_stored, part.alternatives) if not_stored and part.alternatives else None
 
     def search[S, T](
@@ -160,6 +162,11 @@ class Router:
         seconds = min(max(_AVOID_FACTOR * (now - began), _MIN_AVOID_SECONDS), _MAX_AVOID_SECONDS)
         self._avoided_until[shard] = now + seconds
         self._probe_at.setdefault(shard, now + _PROBE_EVERY_SECONDS)
+
+
+def _awaits_list(outcome: Sent | Error) -> bool:
+    """Reports whether an outcome is the refusal of a new shard, which stores no messages until it has its list."""
+    return isinstance(outcome, Refused) and outcome.status == "UNSUPPORTED"
 
 
 class _Unreachable(Exception):

@@ -14,7 +14,7 @@ from .._message import Message, Sent, check_priority, delay_milliseconds, millis
 from .._steps import PARENT, STEP_KEY
 
 HELLO, SEND, RECALL, CANCEL, WAIT, LOGIN, GOODBYE = 1, 5, 13, 23, 29, 50, 143
-PEEK, FIND_MESSAGE, SHOW_ATTEMPTS, PEEK_DELAYED = 14, 17, 19, 114
+PEEK, FIND_MESSAGE, SHOW_ATTEMPTS, SHOW_SHARDS, PEEK_DELAYED = 14, 17, 19, 89, 114
 FLAG_ANSWER, FLAG_PUSH, FLAG_CREATE = 1, 2, 4
 END_WAIT, FEATURE_WAIT_DETAILS = 116, 1 << 59
 FEATURE_REFUSAL, FEATURE_LOGIN, FEATURE_CLUSTER, FEATURE_DUPLICATES = 1 << 4, 1 << 11, 1 << 24, 1 << 38
@@ -309,6 +309,12 @@ def parse_send(body: bytes, count: int) -> list[Sent | StatusError]:
         else Sent(f"{epoch:08x}-{position:016x}", queue, offset, i in duplicates)
         for i, (status, queue, offset, epoch, position) in enumerate(_SEND_RESULT.iter_unpack(body[4:end]))
     ]
+
+
+def parse_shard_list(body: bytes) -> list[str] | None:
+    """Returns the list in the answer to SHOW_SHARDS, or None if the broker is no shard."""
+    (name_bytes,) = _unpack("<xB", body)
+    return _parse_names(body[2 + name_bytes :]) if name_bytes else None
 
 
 def _parse_names(names: bytes) -> list[str]:
