@@ -341,9 +341,8 @@ func (b *batch) sendRound(ctx context.Context, to *client.Producer, jobs []job) 
 			if result.Duplicate && round[i].message.UniqueKey == round[i].row.token {
 				b.repeated++
 			}
-		case refused && refusal.RightShard != "":
-			b.reject(round[i].row, fmt.Errorf("%sthe key belongs to shard %s; restart the relay with all shards in --shards",
-				wrongShardPrefix, refusal.RightShard))
+		case refused && refusal.RightShard != "": // the row is valid, and the later rows of its key must not overtake it
+			failure = cmp.Or(failure, fmt.Errorf("%w; the relay's --shards must match the list of 'leasemq shard set'", result.Err))
 		case refused && protocol.Opcode(refusal.Op) == protocol.OpSend && !errors.Is(result.Err, client.ErrOutcomeUnknown) &&
 			(refusal.Status == client.StatusInvalid || refusal.Status == client.StatusTooLarge):
 			b.reject(round[i].row, refusal)

@@ -162,7 +162,7 @@ func (r *Relay) poll(ctx context.Context) {
 	var topics sync.WaitGroup
 	defer topics.Wait()
 	failures := failureLog{log: r.log, message: "cannot read the outbox"}
-	// Rows that a shard has refused to an earlier relay must precede the later rows of their keys.
+	// Rows that have the error wrongShardPrefix must precede the later rows of their keys.
 	mustRetryRefused := true
 	for sleep(ctx, pollInterval) {
 		if !r.isActive() {

@@ -61,6 +61,7 @@ func TestRelay(t *testing.T) {
 			"a new password needs no restart":                changedPassword,
 			"a shard that is down delays no other":           shardThatIsDown,
 			"a row of another shard is kept for its relay":   relayWithoutShards,
+			"a row waits until its shard has the same list":  relayAheadOfItsShards,
 			"no row overtakes one behind a scan":             rowBehindAScan,
 			"a silent first host is passed":                  silentHost,
 			"the server ends a slow query":                   slowQuery,

@@ -13,7 +13,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// wrongShardPrefix begins the error of a row that a shard has refused.
+// wrongShardPrefix begins the error with which a relay of 0.11 has marked a row that a shard had refused.
 const wrongShardPrefix = "wrong shard: "
 
 // target is a shard, or the only broker.

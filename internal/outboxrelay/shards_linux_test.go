@@ -111,16 +111,36 @@ func relayWithoutShards(t *testing.T, a *shop) {
 		s.add(s.db, "keyless", "", "")
 	}
 	r := s.startRelay(quick, s.dial)
-	s.awaitWaiting()
-	s.awaitRows("error LIKE 'wrong shard: the key belongs to shard b%'", len(onB))
+	r.awaitLog("the key belongs to shard b")
+	s.awaitRows("error = ''", len(onB))
 	if got := len(s.stored("keyless")); got != keyless {
 		t.Errorf("the shard has %d of %d rows without a key", got, keyless)
 	}
 	r.stop()
 
+	s.exec("UPDATE leasemq_outbox SET error = 'wrong shard: as a relay of 0.11 has marked it'")
 	onB = append(onB, s.insertNumbered(keyOfShard("b"), 3, 5)...)
 	s.startShardedRelay()
 	s.awaitRows("1 = 1", 0)
+	s.b.expectBodies("t", onB...)
+}
+
+func relayAheadOfItsShards(t *testing.T, a *shop) {
+	s := shardShop(t, a)
+	setListOfB := func(names ...string) {
+		must(t, plumbing.SetShards(t.Context(), s.b.client, &protocol.SetShardsRequest{Force: true, Name: "b", Names: names}))
+	}
+	setListOfB("a")
+	onB := s.insertNumbered(keyOfShard("b"), 0, 1)
+	r := s.startShardedRelay()
+	r.awaitLog("the key belongs to shard a")
+	onA := s.insertNumbered(keyOfShard("a"), 0, 2)
+	s.awaitRows("1 = 1", len(onB))
+	s.expectBodies("t", onA...)
+
+	setListOfB(shardNames...)
+	onB = append(onB, s.insertNumbered(keyOfShard("b"), 1, 2)...)
+	s.awaitWaiting()
 	s.b.expectBodies("t", onB...)
 }
 
