@@ -54,7 +54,7 @@ type config struct {
 	listen, addr, http, keys, cert, key string
 	plaintext, create, version          bool
 	listenAnywhere, widenFilters        bool
-	advertise                           string
+	advertise, shards                   string
 	totalOrder                          []string
 	delayLevels                         []time.Duration
 	classicThreads                      int
@@ -113,6 +113,8 @@ func parseFlags(args []string, stdout io.Writer) (*config, error) {
 		"`HOST:PORT` at which classic clients reach the gateway through NAT or a load balancer (default: its own address)")
 	f.StringVar(&c.addr, "addr", "",
 		"`HOST:PORT` of the broker, or several separated by commas (default: $LEASEMQ_ADDR, or 127.0.0.1:7650)")
+	f.StringVar(&c.shards, "shards", "",
+		"`LIST` of shards to send to, such as a=host1:7650,b=host2:7650; consumers still read the shard at --addr")
 	f.StringVar(&c.http, "http", "", "`HOST:PORT` on which to serve /metrics and /healthz (default: none)")
 	f.StringVar(&c.keys, "keys", "",
 		"`FILE` with lines of ACCESS_KEY SECRET USER PASSWORD (default: accept all clients)")
@@ -141,7 +143,16 @@ func parseFlags(args []string, stdout io.Writer) (*config, error) {
 	if err := f.Parse(args); err != nil {
 		return nil, err
 	}
-	c.addr = cmp.Or(c.addr, os.Getenv("LEASEMQ_ADDR"), "127.0.0.1:7650")
+	c.addr = cmp.Or(c.addr, os.Getenv("LEASEMQ_ADDR"))
+	if f.Changed("shards") {
+		if err := bridge.CheckShards(c.shards); err != nil {
+			return nil, fmt.Errorf("--shards: %w", err)
+		}
+		if c.addr == "" {
+			return nil, errors.New("--shards needs --addr, the address of the shard that this gateway's consumers read")
+		}
+	}
+	c.addr = cmp.Or(c.addr, "127.0.0.1:7650")
 	switch {
 	case f.NArg() > 0:
 		return nil, fmt.Errorf("unexpected argument %q", f.Arg(0))
@@ -203,7 +214,7 @@ func (c *config) checkListen() error {
 func (c *config) options(log *slog.Logger) (o gateway.Options, store *certificate.Store, err error) {
 	o = gateway.Options{
 		Addr: c.addr, Plaintext: c.plaintext || c.cert == "", Create: c.create, TransactionCheck: c.transactionCheck,
-		Advertise: c.advertise, ClassicThreads: c.classicThreads, Logger: log,
+		Shards: c.shards, Advertise: c.advertise, ClassicThreads: c.classicThreads, Logger: log,
 		DelayLevels: c.delayLevels, TotalOrderTopics: c.totalOrder, WidenFilters: c.widenFilters,
 		Compression: c.compression,
 	}

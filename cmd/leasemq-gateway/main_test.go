@@ -160,6 +160,7 @@ func TestMistakesInTheConfigurationExitWith2(t *testing.T) {
 		"--create=false":      {"--create", "false"},
 		"set together":        {"--tls-cert", missing},
 		"--advertise":         {"--advertise", ":9876"},
+		"--shards: ":          {"--shards", "host:7650"},
 		"--classic-threads":   {"--classic-threads", "0"},
 		"--total-order: ":     {"--total-order", "orders mail"},
 		`level 2 is "5"`:      {"--delay-levels", "1s 5"},

@@ -321,7 +321,7 @@ func (r *rollback) addDeferredRollback(name string) {
 	defer gateway.Shutdown(within(r.T), func() {})
 	const commit, fromCheck = false, true
 	eventually(r.T, "the rollback", func() error {
-		return gateway.UpstreamOf("").EndTransaction(within(r.T), name, open, commit, fromCheck)
+		return gateway.UpstreamOf("").EndTransaction(within(r.T), name, bridge.Delayed{ID: open}, commit, fromCheck)
 	})
 	r.endings = append(r.endings, func() {
 		rows := list(r.T, r.runOld("delay list -o json --topic "+name))

@@ -29,6 +29,9 @@ const DefaultTransactionCheck = 10 * time.Second
 type Options struct {
 	// Addr is the broker's address, as client.Dial takes it.
 	Addr string
+	// Shards, if set, is the list of shards to which messages are sent, as client.DialShards takes it. Addr is then the
+	// shard that consumers read.
+	Shards string
 	// Client configures the connections to the broker. With Keys, each key's user replaces Client.Login.
 	Client client.Options
 	// Keys are the access keys that clients must sign with. If it is nil, every client is accepted.

@@ -14,7 +14,10 @@ import (
 )
 
 const (
-	queueKeyPrefix = codec.GatewayQueuePrefix
+	// Every shard accepts a key with queueKeyPrefix. A gateway that routes uses the other prefix, so that a shard refuses
+	// a queue that has moved, and does not give it up while its jobs are open.
+	queueKeyPrefix       = codec.GatewayQueuePrefix
+	routedQueueKeyPrefix = "rocketmq-routed-queue-"
 
 	// queuesTTL is how long the gateway uses a topic's number of queues. That number changes only if the topic is
 	// deleted and created again.
@@ -26,12 +29,18 @@ const (
 
 // QueueKey returns the order key for the queue that a classic sender has chosen. It names the topic, because an order
 // key applies across the topics of a group.
-func QueueKey(topic string, queue int64) string {
-	return queueKeyPrefix + strconv.FormatInt(queue, 10) + "@" + topic
+func (c *Connection) QueueKey(topic string, queue int64) string {
+	prefix := queueKeyPrefix
+	if c.shards != nil {
+		prefix = routedQueueKeyPrefix
+	}
+	return prefix + strconv.FormatInt(queue, 10) + "@" + topic
 }
 
 // HasQueueKey reports whether the order key stands for a queue, and so does not show that the sender wants any order.
-func (m *Message) HasQueueKey() bool { return strings.HasPrefix(m.OrderKey, queueKeyPrefix) }
+func (m *Message) HasQueueKey() bool {
+	return strings.HasPrefix(m.OrderKey, queueKeyPrefix) || strings.HasPrefix(m.OrderKey, routedQueueKeyPrefix)
+}
 
 type cachedQueues struct {
 	isOne  bool

@@ -53,12 +53,12 @@ func (c *Connection) recallUnlessMarked(ctx context.Context, topic string, id cl
 	if err != nil || m.State != client.MessageDelayed || hasRollbackMark(m.BornAt, m.Due) {
 		return err
 	}
-	return c.Producer.Recall(ctx, topic, id)
+	return c.producer.Recall(ctx, topic, id)
 }
 
 // retryCommit repeats a sender's failed commit in the background. A classic sender does not learn of the failure, and
 // no check makes up for it if the message is marked.
-func (u *Upstream) retryCommit(topic string, id client.DelayedID) {
+func (u *Upstream) retryCommit(topic string, id Delayed) {
 	giveUp := func(err error) {
 		u.b.Log.Error("cannot commit a transaction; its message is lost if a check has rolled it back",
 			"topic", topic, "transaction", id, "error", err)
@@ -97,20 +97,16 @@ func (b *Bridge) runRollbackRounds() {
 		b.mu.Unlock()
 		for _, u := range upstreams {
 			for _, topic := range u.TransactionTopics(round%fullRoundEvery == 0) {
-				u.noteCheckResult(topic, u.completeRollbacks(topic))
+				u.searchTransactions(topic, func(ctx context.Context, store *Connection) error {
+					return u.completeRollbacks(ctx, store, topic)
+				})
 			}
 		}
 		round++
 	})
 }
 
-func (u *Upstream) completeRollbacks(topic string) error {
-	ctx, cancel := context.WithTimeout(u.b.Serving, CallTimeout)
-	defer cancel()
-	conn, err := u.Connect(ctx)
-	if err != nil {
-		return err
-	}
+func (u *Upstream) completeRollbacks(ctx context.Context, conn *Connection, topic string) error {
 	query := admin.DelayedQuery{From: time.Now().Add(markedDelay - checkWindow - markTolerance)}
 	for pending, err := range admin.ListDelayed(ctx, conn.Client, topic, query) {
 		if err != nil {
@@ -125,7 +121,7 @@ func (u *Upstream) completeRollbacks(topic string) error {
 		}
 		m, err := conn.readTransaction(ctx, topic, pending.ID)
 		if m != nil {
-			err = conn.Producer.Recall(ctx, topic, pending.ID)
+			err = conn.producer.Recall(ctx, topic, pending.ID)
 		}
 		if err != nil && !errors.Is(err, client.ErrNotPending) {
 			return err

@@ -42,9 +42,9 @@ func (u *Upstream) RequireChecks(ctx context.Context, conn *Connection, topic st
 }
 
 // ParseTransaction returns the delayed message that the id of a transaction names.
-func ParseTransaction(text string) (client.DelayedID, error) {
-	id, err := client.ParseDelayedID(text)
-	if err != nil {
+func ParseTransaction(text string) (Delayed, error) {
+	id, ok := ParseDelayed(text)
+	if !ok || id.ID.Handle == 0 {
 		return id, Refuse(BadTransaction, "the transaction id was not issued by a leasemq gateway")
 	}
 	return id, nil
@@ -63,20 +63,25 @@ func (u *Upstream) TransactionTopics(all bool) (names []string) {
 	}
 	ctx, cancel := context.WithTimeout(u.b.Serving, CallTimeout)
 	defer cancel()
-	if conn, err := u.Connect(ctx); err == nil {
-		topics, _ := conn.ListTopics(ctx) // the caller tries again later
+	conn, err := u.Connect(ctx)
+	if err != nil {
+		return names
+	}
+	for _, store := range conn.stores() {
+		topics, _ := store.ListTopics(ctx) // the caller tries again later
 		for _, topic := range topics {
 			if !strings.HasPrefix(topic.Name, protocol.DeadLetterPrefix) {
 				names = append(names, topic.Name)
 			}
 		}
 	}
-	return names
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // EndTransaction commits a transaction or rolls it back. The first decision stands, except that a commit overrides a
 // rollback that answers a check (see rollbacks.go).
-func (u *Upstream) EndTransaction(ctx context.Context, topic string, id client.DelayedID, commit, fromCheck bool) error {
+func (u *Upstream) EndTransaction(ctx context.Context, topic string, id Delayed, commit, fromCheck bool) error {
 	err := u.decide(ctx, topic, id, commit, fromCheck)
 	if commit && !fromCheck && isTemporary(err) {
 		u.retryCommit(topic, id)
@@ -84,16 +89,16 @@ func (u *Upstream) EndTransaction(ctx context.Context, topic string, id client.D
 	return err
 }
 
-func (u *Upstream) decide(ctx context.Context, topic string, id client.DelayedID, commit, fromCheck bool) error {
-	conn, err := u.Connect(ctx)
+func (u *Upstream) decide(ctx context.Context, topic string, id Delayed, commit, fromCheck bool) error {
+	conn, err := u.ConnectTo(ctx, id)
 	if err != nil {
 		return err
 	}
 	if fromCheck && !commit {
 		u.WatchTransactions(topic)
-		return conn.deferRollback(ctx, topic, id)
+		return conn.deferRollback(ctx, topic, id.ID)
 	}
-	err = conn.Resolve(ctx, topic, id, commit)
+	err = conn.Resolve(ctx, topic, id.ID, commit)
 	if errors.Is(err, ErrReleased) || errors.Is(err, errRecalled) || errors.Is(err, client.ErrHandleNotFound) {
 		return Refuse(BadTransaction, "cannot end the transaction: %v", err)
 	}
@@ -114,7 +119,7 @@ func (c *Connection) Resolve(ctx context.Context, topic string, id client.Delaye
 		if release {
 			_, err = c.Reschedule(ctx, topic, id, 0, time.Time{})
 		} else {
-			err = c.Producer.Recall(ctx, topic, id)
+			err = c.producer.Recall(ctx, topic, id)
 		}
 		if !errors.Is(err, client.ErrOutcomeUnknown) {
 			break
@@ -149,7 +154,7 @@ type Producer interface {
 	// Knows reports whether the producer may decide on the transaction of m, and whether it has sent m itself.
 	Knows(m *Message) (knows, sent bool)
 	// Ask sends the question with this number, which counts from 1. It returns false if the client does not read.
-	Ask(ctx context.Context, m *Message, id client.DelayedID, number int) bool
+	Ask(ctx context.Context, m *Message, id Delayed, number int) bool
 }
 
 // CheckTransactions asks the producers that list returns about their open transactions, until Shutdown begins.
@@ -184,10 +189,34 @@ type checkKey struct {
 func (k *transactionChecker) checkAll(byTopic map[UserTopic][]Producer) {
 	k.previous, k.next = k.next, map[checkKey]checkState{}
 	for topic, producers := range byTopic {
-		ctx, cancel := context.WithTimeout(k.b.Serving, CallTimeout)
-		err := k.checkTopic(ctx, topic, producers)
+		topic.Upstream.searchTransactions(topic.Name, func(ctx context.Context, store *Connection) error {
+			return k.checkTopic(ctx, store, topic, producers)
+		})
+	}
+}
+
+// searchTransactions calls search for each broker that can have transactions of a topic, and handles the errors.
+func (u *Upstream) searchTransactions(topic string, search func(context.Context, *Connection) error) {
+	ctx, cancel := context.WithTimeout(u.b.Serving, CallTimeout)
+	defer cancel()
+	conn, err := u.Connect(ctx)
+	if err != nil {
+		u.noteCheckResult(topic, err)
+		return
+	}
+	numLacking := 0
+	for _, store := range conn.stores() {
+		ctx, cancel := context.WithTimeout(u.b.Serving, CallTimeout)
+		err := search(ctx, store)
 		cancel()
-		topic.Upstream.noteCheckResult(topic.Name, err)
+		if errors.Is(err, client.ErrTopicNotFound) {
+			numLacking++
+		} else {
+			u.noteCheckResult(topic, err)
+		}
+	}
+	if numLacking == max(len(conn.shards), 1) {
+		u.watched.Delete(topic)
 	}
 }
 
@@ -195,8 +224,6 @@ func (k *transactionChecker) checkAll(byTopic map[UserTopic][]Producer) {
 func (u *Upstream) noteCheckResult(topic string, err error) {
 	switch {
 	case err == nil, u.b.Serving.Err() != nil:
-	case errors.Is(err, client.ErrTopicNotFound):
-		u.watched.Delete(topic)
 	case errors.Is(err, client.ErrNotAllowed): // usually a user who sends no transactions
 		u.checkable.Delete(topic)
 	default:
@@ -204,11 +231,7 @@ func (u *Upstream) noteCheckResult(topic string, err error) {
 	}
 }
 
-func (k *transactionChecker) checkTopic(ctx context.Context, topic UserTopic, producers []Producer) error {
-	conn, err := topic.Upstream.Connect(ctx)
-	if err != nil {
-		return err
-	}
+func (k *transactionChecker) checkTopic(ctx context.Context, conn *Connection, topic UserTopic, producers []Producer) error {
 	interval := k.b.Options.TransactionCheck
 	if len(producers) == 0 {
 		return nil
@@ -255,7 +278,7 @@ func (k *transactionChecker) ask(ctx context.Context, conn *Connection, topic st
 	if chosen < 0 {
 		return producers, nil
 	}
-	if !producers[chosen].Ask(ctx, m, id, state.asked+1) {
+	if !producers[chosen].Ask(ctx, m, Delayed{id, conn.shard}, state.asked+1) {
 		return slices.Delete(slices.Clone(producers), chosen, chosen+1), nil
 	}
 	state.asked++

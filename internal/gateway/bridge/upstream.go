@@ -50,7 +50,11 @@ type Upstream struct {
 // Connection reconnects by itself once it has been established.
 type Connection struct {
 	*client.Client
-	Producer *client.Producer
+	// Sender stores the messages of clients. It is nil for an element of shards.
+	Sender   Sender
+	producer *client.Producer // of Client
+	shards   []*Connection    // nil without Options.Shards
+	shard    string           // the name of an element of shards
 }
 
 type cachedRules struct {
@@ -97,24 +101,40 @@ func (u *Upstream) Connect(ctx context.Context) (*Connection, error) {
 		u.b.Log.Warn("cannot connect to the broker", "user", u.user, "error", err)
 		return nil, fmt.Errorf("%w: %w", client.ErrNotConnected, err)
 	}
-	producer := dialed.Producer(client.ProducerOptions{Create: u.b.Options.Create, Compression: u.b.Options.Compression})
+	options := client.ProducerOptions{Create: u.b.Options.Create, Compression: u.b.Options.Compression}
+	producer := dialed.Producer(options)
 	// The gateway decompresses a whole pop for its reply, which large compressed bodies could make a gigabyte long.
 	clienthook.Of(producer).CompressOnlySmallBodies()
-	c := &Connection{dialed, producer}
+	c := &Connection{Client: dialed, Sender: producer, producer: producer}
+	if list := u.b.Options.Shards; list != "" {
+		if err := c.routeOver(ctx, list, o, options); err != nil {
+			dialed.Close()
+			u.b.Log.Warn("cannot connect to the shards", "user", u.user, "error", err)
+			return nil, fmt.Errorf("%w: %w", client.ErrNotConnected, err)
+		}
+	}
 	u.conn.Store(c)
 	return c, nil
 }
 
-// close ends the user's connection.
+// close ends the user's connections.
 func (u *Upstream) close() {
 	u.dialing.Acquire(context.Background(), 1) // a dial ends with its call
 	defer u.dialing.Release(1)
-	if c := u.conn.Load(); c != nil {
-		// The senders retry what is unanswered, so the gateway does not wait for a broker that is down.
-		abort := time.AfterFunc(time.Second, func() { clienthook.Of(c.Client).Abort() })
-		defer abort.Stop()
-		c.Close()
+	c := u.conn.Load()
+	if c == nil {
+		return
 	}
+	var closing sync.WaitGroup
+	for _, c := range append([]*Connection{c}, c.shards...) {
+		closing.Go(func() {
+			// The senders retry what is unanswered, so the gateway does not wait for a broker that is down.
+			abort := time.AfterFunc(time.Second, func() { clienthook.Of(c.Client).Abort() })
+			defer abort.Stop()
+			c.Close()
+		})
+	}
+	closing.Wait()
 }
 
 // Rules returns the rules of a group, and creates the group if it is missing and Options.Create is set.

@@ -141,7 +141,7 @@ func (s *queuedSend) forward() error {
 	}
 	stored := make([]*client.Message, len(s.messages))
 	for i, m := range s.messages {
-		m.OrderKey, m.Sender = bridge.QueueKey(topic, queue), strconv.FormatUint(attempt.nonce+uint64(i), 16)
+		m.OrderKey, m.Sender = broker.QueueKey(topic, queue), strconv.FormatUint(attempt.nonce+uint64(i), 16)
 		if m.ID == "" { // the Go client gives the messages of a batch no ids
 			m.ID = fmt.Sprintf("%016X%016X", attempt.nonce, i)
 		}
@@ -150,7 +150,7 @@ func (s *queuedSend) forward() error {
 		}
 		stored[i].Topic = topic
 	}
-	sendAll(g.Running, broker.Producer, stored, func(results []client.SendResult) {
+	sendAll(g.Running, broker.Sender, stored, func(results []client.SendResult) {
 		defer r.conn.waiting.Release(1)
 		r.answerSend(attempt, topic, transactional, results)
 	})
@@ -202,7 +202,7 @@ func (r *request) connect(topic string, transactional bool) (*bridge.Connection,
 }
 
 // sendAll calls done once, when all messages have a result. The producer batches them with those of other clients.
-func sendAll(ctx context.Context, p *client.Producer, messages []*client.Message, done func([]client.SendResult)) {
+func sendAll(ctx context.Context, p bridge.Sender, messages []*client.Message, done func([]client.SendResult)) {
 	results := make([]client.SendResult, len(messages))
 	var finished atomic.Int32
 	for i, m := range messages {
@@ -227,9 +227,9 @@ func (r *request) answerSend(attempt *sendAttempt, topic string, transactional b
 		}
 	}
 	fields := sendResponse(attempt.queue, results)
-	if id, _ := results[0].Delayed(); transactional && err == nil {
+	if transactional && err == nil {
 		r.upstream.WatchTransactions(topic)
-		fields = append(fields, [2]string{"transactionId", transactionID(topic, id)})
+		fields = append(fields, [2]string{"transactionId", transactionID(topic, bridge.DelayedOf(&results[0]))})
 	}
 	g.sends.finish(attempt, func(repeated bool) (confirmed bool) {
 		if repeated {

@@ -47,10 +47,10 @@ func (g *Gateway) send(ctx context.Context, c caller, r *wire.SendRequest) (repl
 	}
 	for _, m := range messages {
 		if hasTotalOrder && m.OrderKey == "" {
-			m.OrderKey = bridge.QueueKey(topic, 0)
+			m.OrderKey = conn.QueueKey(topic, 0)
 		}
 	}
-	results, err := conn.Producer.SendBatch(ctx, topic, messages)
+	results, err := conn.Sender.SendBatch(ctx, topic, messages)
 	if len(results) != len(messages) {
 		return nil, err
 	}
@@ -64,7 +64,7 @@ func (g *Gateway) send(ctx context.Context, c caller, r *wire.SendRequest) (repl
 			continue
 		}
 		g.Metrics.Sent.Inc()
-		switch id, _ := result.Delayed(); {
+		switch id := bridge.DelayedOf(&result); {
 		case h.Kind == wire.Kind_TRANSACTIONAL:
 			entry.Transaction = id.String()
 			g.producers.addTopic(c, topic)
@@ -80,11 +80,12 @@ func (g *Gateway) send(ctx context.Context, c caller, r *wire.SendRequest) (repl
 func (c caller) resendWithoutPriority(ctx context.Context, conn *bridge.Connection, topic string,
 	messages []*client.Message, results []client.SendResult) {
 	for i, m := range messages {
-		if m.Priority == client.PriorityNormal || bridge.BrokerStatus(results[i].Err) != protocol.Invalid {
+		isInvalid := bridge.BrokerStatus(results[i].Err) == protocol.Invalid
+		if m.Priority == client.PriorityNormal || !isInvalid || errors.Is(results[i].Err, client.ErrWrongShard) {
 			continue
 		}
 		m.Priority = client.PriorityNormal
-		if again, _ := conn.Producer.SendBatch(ctx, topic, messages[i:i+1]); len(again) == 1 {
+		if again, _ := conn.Sender.SendBatch(ctx, topic, messages[i:i+1]); len(again) == 1 {
 			results[i] = again[0]
 		}
 		if results[i].Err == nil {
@@ -98,19 +99,19 @@ func (g *Gateway) recall(ctx context.Context, c caller, r *wire.RecallRequest) (
 	if err != nil {
 		return nil, err
 	}
-	var id client.DelayedID
 	delayed, messageID, ok := strings.Cut(r.RecallHandle, ".")
-	if !ok || len(r.RecallHandle) > maxHandleChars || id.UnmarshalText([]byte(delayed)) != nil {
+	id, isValid := bridge.ParseDelayed(delayed)
+	if !ok || !isValid || len(r.RecallHandle) > maxHandleChars {
 		return nil, refuse(wire.Code_BAD_REQUEST, "the recall handle is damaged or was not issued by a leasemq gateway")
 	}
-	if id.Handle == 0 {
+	if id.ID.Handle == 0 {
 		return nil, refuse(wire.Code_NO_MESSAGE, "the message was ready as soon as it was sent")
 	}
-	conn, err := c.Connect(ctx)
+	conn, err := c.ConnectTo(ctx, id)
 	if err != nil {
 		return nil, err
 	}
-	err = conn.Resolve(ctx, topic, id, false)
+	err = conn.Resolve(ctx, topic, id.ID, false)
 	if errors.Is(err, bridge.ErrReleased) || errors.Is(err, client.ErrHandleNotFound) {
 		return nil, refuse(wire.Code_NO_MESSAGE, "cannot recall the message: %v", err)
 	}

@@ -6,7 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/gateway/bridge"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
 )
@@ -100,7 +99,7 @@ func (t *telemetryStream) Knows(m *bridge.Message) (knows, sent bool) {
 	return m.ProducerGroup == "" && t.stillAuthenticated(), m.Sender == t.id
 }
 
-func (t *telemetryStream) Ask(ctx context.Context, m *bridge.Message, id client.DelayedID, _ int) bool {
+func (t *telemetryStream) Ask(ctx context.Context, m *bridge.Message, id bridge.Delayed, _ int) bool {
 	check := &wire.Command_TransactionCheck{Message: toClient(m), Transaction: id.String() + checkSuffix}
 	return t.enqueue(ctx, &wire.Command{Status: statusOK, Command: &wire.Command_Check{Check: check}}, time.Second)
 }
