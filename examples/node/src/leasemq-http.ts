@@ -44,7 +44,7 @@ export type OutputEvent =
 
 type Head = Pick<Response, "status" | "headers">;
 
-type ErrorBody = Partial<Record<"code" | "message" | "id" | "ending" | "error", string>>;
+type ErrorBody = Partial<Record<"code" | "message" | "id" | "ending" | "error" | "shard", string>>;
 
 /** The API, or a proxy in front of it, has answered with an error. */
 export class ApiError extends Error {
@@ -53,11 +53,14 @@ export class ApiError extends Error {
   /** The API's stable name for the error. It is empty if the answer came from a proxy. */
   readonly code: string;
   readonly retryAfterMs: number;
+  /** The shard that the key belongs to, if the code is `wrong_shard`. */
+  readonly shard: string;
 
-  constructor(response: Response, { code = "", message = response.statusText, error }: ErrorBody) {
+  constructor(response: Response, { code = "", message = response.statusText, error, shard = "" }: ErrorBody) {
     super(`${response.status} ${message}${error ? `: ${error}` : ""}`);
     this.status = response.status;
     this.code = code;
+    this.shard = shard;
     this.retryAfterMs = 1000 * Number(response.headers.get("Retry-After")) || 0;
   }
 }
@@ -101,8 +104,12 @@ export class Sender {
 
   /** Stores one job. After an error the job may still be stored, so send it again only with the same unique key. */
   async send(topic: string, body: string | Uint8Array, options: SendOptions = {}): Promise<JobRef> {
-    const path = `v1/topics/${encodeURIComponent(topic)}/messages?${new URLSearchParams(options.parameters)}`;
-    const headers = { "Idempotency-Key": keyHeader(options.uniqueKey ?? randomUUID()) };
+    const key = options.uniqueKey ?? randomUUID();
+    const query = new URLSearchParams(options.parameters);
+    // Without this mark, a random key would belong to one shard, and the others would refuse it.
+    if (options.uniqueKey === undefined) query.append("property", `leasemq-generated-key=${key}`);
+    const path = `v1/topics/${encodeURIComponent(topic)}/messages?${query}`;
+    const headers = { "Idempotency-Key": keyHeader(key) };
     const answer = await this.#call(path, { method: "POST", headers, body });
     const { id } = JSON.parse(answer.body.toString());
     return { topic, id, path: answer.headers.get("Location")?.match(/v1\/topics\/.*/)?.[0] };
@@ -226,6 +233,35 @@ export class Sender {
       await sleep(waitMs);
       node = this.#node;
     };
+  }
+}
+
+/** Sends each job to a random shard (docs/shards.md), or to the one that the refusal of its key names. */
+export class ShardedSender {
+  readonly #senders: Map<string, Sender>;
+
+  /** `shards` has the addresses of each shard's API by its name, such as `{ a: ["http://host1:7653"] }`. */
+  constructor(shards: Record<string, readonly string[]>, options: Omit<SenderOptions, "urls"> = {}) {
+    this.#senders = new Map(Object.entries(shards).map(([name, urls]) => [name, new Sender({ ...options, urls })]));
+  }
+
+  /** Returns the sender of one shard, which can follow, wait for and cancel the jobs that are on it. */
+  shard(name: string): Sender {
+    const sender = this.#senders.get(name);
+    if (!sender) throw new RangeError(`the sender's list has no shard "${name}"`);
+    return sender;
+  }
+
+  /** Is like Sender.send, but also returns the job's shard. */
+  async send(topic: string, body: string | Uint8Array, options: SendOptions = {}): Promise<JobRef & { shard: string }> {
+    const sendTo = async (shard: string) => ({ ...(await this.shard(shard).send(topic, body, options)), shard });
+    const names = [...this.#senders.keys()];
+    try {
+      return await sendTo(names[Math.floor(Math.random() * names.length)] ?? "");
+    } catch (error) {
+      if (error instanceof ApiError && this.#senders.has(error.shard)) return sendTo(error.shard);
+      throw error;
+    }
   }
 }
 

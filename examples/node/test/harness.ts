@@ -54,21 +54,22 @@ export class Program {
 export class Broker {
   directory = "";
   url = "";
-  #addr = "";
+  addr = "";
   readonly #programs: Program[] = [];
 
-  async start(): Promise<void> {
+  async start(...flags: string[]): Promise<void> {
     this.directory = await mkdtemp(join(tmpdir(), "leasemq-"));
     const storage = ["--config", devNull, "--data", join(this.directory, "data"), "--io", "staged"];
-    const broker = this.run(["leasemq", "broker", ...storage, "--listen", "127.0.0.1:0", "--api", "127.0.0.1:0"]);
-    this.#addr = await broker.prints(/listening on (127\.0\.0\.1:\d+)\D/);
+    const ports = ["--listen", "127.0.0.1:0", "--api", "127.0.0.1:0"];
+    const broker = this.run(["leasemq", "broker", ...storage, ...ports, ...flags]);
+    this.addr = await broker.prints(/listening on (127\.0\.0\.1:\d+)\D/);
     this.url = await broker.prints(/API at (http:\/\/127\.0\.0\.1:\d+)\D/);
     // On a busy machine, a worker that lost its session would start its job again, and so change the output.
     await this.run(["leasemq", "group", "create", "shout", "--session-timeout", "5m"]).succeeds();
   }
 
   run(command: string[], env: Record<string, string> = {}): Program {
-    const program = new Program(command, { LEASEMQ_ADDR: this.#addr, LEASEMQ_API_URL: this.url, ...env });
+    const program = new Program(command, { LEASEMQ_ADDR: this.addr, LEASEMQ_API_URL: this.url, ...env });
     this.#programs.push(program);
     return program;
   }
