@@ -14,6 +14,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/manifest"
+	"github.com/leasemq/leasemq/internal/admin/shardlist"
 	"github.com/leasemq/leasemq/internal/config/configfile"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -67,7 +68,8 @@ The rules of groups, the tags and the schedules in the file override what worker
 tags, a new binding gets those tags, an existing one keeps its own, and workers may add more.
 
 The whole file is checked against the broker first; if it has a mistake, nothing is changed and the exit code is 2. If the
-broker refuses a change, the command stops there. It is safe to run it again.
+broker refuses a change, the command stops there. It is safe to run it again. With --shards, it checks the file against
+every shard, and then changes one after the other.
 
 ` + indentLines(manifestExample),
 		Example: `  leasemq apply queues.yaml --dry-run
@@ -81,6 +83,7 @@ broker refuses a change, the command stops there. It is safe to run it again.
 		"let a topic keep more queues than the file says, unless the file says 1")
 	c.Flags().StringVar(&previous, "previous", "",
 		"`FILE` that was applied before, if it exists; remove each max-age and max-size that only that file has set")
+	addShardsFlag(c)
 	c.RunE = func(c *cobra.Command, args []string) error {
 		m, err := a.readManifest(args[0])
 		if err != nil {
@@ -92,8 +95,15 @@ broker refuses a change, the command stops there. It is safe to run it again.
 				return usageError{err}
 			}
 		}
-		return a.connects(func(ctx context.Context, conn *client.Client, _ []string) error {
-			return a.apply(ctx, conn, m, options, dryRun)
+		single := a.connects(func(ctx context.Context, conn *client.Client, _ []string) error {
+			plan, err := a.plan(ctx, conn, m, options)
+			if err != nil {
+				return err
+			}
+			return a.apply(ctx, conn, plan, dryRun)
+		})
+		return a.withShards(single, func(ctx context.Context, shards *shardlist.Survey, _ []string) error {
+			return a.applyToShards(ctx, shards, m, options, dryRun)
 		})(c, nil)
 	}
 	return c
@@ -125,13 +135,31 @@ func (a *app) manifestBroker(c *client.Client) manifest.Broker {
 	return manifest.Broker{Client: c, User: a.userName(), Timeout: a.timeout}
 }
 
-func (a *app) apply(ctx context.Context, c *client.Client, m *manifest.Manifest, o manifest.PlanOptions, dryRun bool) error {
+func (a *app) plan(ctx context.Context, c *client.Client, m *manifest.Manifest, o manifest.PlanOptions) (*manifest.Plan, error) {
 	plan, err := manifest.NewPlan(ctx, a.manifestBroker(c), m, o)
 	if _, invalid := errors.AsType[*manifest.InvalidError](err); invalid {
-		return usageError{err}
-	} else if err != nil {
-		return err
+		return nil, usageError{err}
 	}
+	return plan, err
+}
+
+func (a *app) applyToShards(
+	ctx context.Context, shards *shardlist.Survey, m *manifest.Manifest, o manifest.PlanOptions, dryRun bool,
+) (err error) {
+	plans := map[*client.Client]*manifest.Plan{}
+	for _, name := range shards.Names() {
+		c := shards.Client(name)
+		if plans[c], err = a.plan(ctx, c, m, o); err != nil {
+			a.note("leasemq: the file cannot be applied to shard %s, so no shard was changed", name)
+			return err
+		}
+	}
+	return a.onEachShard(func(ctx context.Context, c *client.Client, _ []string) error {
+		return a.apply(ctx, c, plans[c], dryRun)
+	})(ctx, shards, nil)
+}
+
+func (a *app) apply(ctx context.Context, c *client.Client, plan *manifest.Plan, dryRun bool) (err error) {
 	for _, warning := range plan.Warnings {
 		a.note("leasemq: %s", warning)
 	}
@@ -179,6 +207,16 @@ func printFieldChanges(w io.Writer, fields []manifest.FieldChange) {
 	}
 }
 
+func tagFinder(c *client.Client) manifest.FindTags {
+	return func(ctx context.Context, group, topic string) ([]string, int, error) {
+		f, err := findFilter(ctx, c, group, topic)
+		if err != nil {
+			return nil, 0, err
+		}
+		return f.Tags, f.Unnamed, nil
+	}
+}
+
 func (a *app) exportCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "export",
@@ -195,14 +233,7 @@ binding is left out with a warning.`,
 		Example: "  leasemq export > queues.yaml",
 		Args:    noArguments,
 		RunE: a.connects(func(ctx context.Context, c *client.Client, _ []string) error {
-			findTags := func(ctx context.Context, group, topic string) ([]string, int, error) {
-				f, err := findFilter(ctx, c, group, topic)
-				if err != nil {
-					return nil, 0, err
-				}
-				return f.Tags, f.Unnamed, nil
-			}
-			text, warnings, err := manifest.Export(ctx, a.manifestBroker(c), findTags)
+			text, warnings, err := manifest.Export(ctx, a.manifestBroker(c), tagFinder(c))
 			if err != nil {
 				return err
 			}

@@ -18,6 +18,7 @@ import (
 	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/manifest"
 	"github.com/leasemq/leasemq/internal/admin/messagejson"
+	"github.com/leasemq/leasemq/internal/admin/shardlist"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/text/plaintext"
 	"github.com/leasemq/leasemq/internal/text/timetable"
@@ -32,6 +33,9 @@ func scheduleCommand(a *app) *cobra.Command {
 	}
 	c.AddCommand(schedulePut(a), scheduleList(a), schedulePause(a), scheduleResume(a), scheduleRun(a), scheduleReset(a),
 		scheduleDelete(a))
+	for _, command := range c.Commands() {
+		addShardsFlag(command)
+	}
 	return c
 }
 
@@ -76,7 +80,7 @@ The schedule overrides the one that workers declare for a task with this name on
 			s.Cron, s.Zone = timetable.Normalize(s.Cron, s.Zone) // the form in which the broker lists it
 			return nil
 		},
-		RunE: a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
+		RunE: a.asksEachShard(func(ctx context.Context, c *client.Client, _ []string) error {
 			if !handBack {
 				return a.putSchedule(ctx, c, s)
 			}
@@ -111,7 +115,7 @@ The schedule overrides the one that workers declare for a task with this name on
 // checkHandBack refuses the settings of a schedule beside --hand-back.
 func checkHandBack(c *cobra.Command, args []string) error {
 	alone := len(args) == 1
-	c.LocalFlags().VisitAll(func(f *pflag.Flag) { alone = alone && (!f.Changed || f.Name == "hand-back") })
+	c.LocalFlags().VisitAll(func(f *pflag.Flag) { alone = alone && (!f.Changed || f.Name == "hand-back" || f.Name == "shards") })
 	if !alone {
 		return usageError{errors.New("--hand-back takes only the name of the schedule")}
 	}
@@ -210,6 +214,7 @@ func untilTick(tick time.Time) string {
 type scheduleRow struct {
 	Name          string          `json:"name"`
 	Topic         string          `json:"topic"`
+	Shard         string          `json:"shard,omitempty"`
 	Cron          string          `json:"cron,omitempty"`
 	Zone          string          `json:"zone,omitempty"`
 	EveryMs       int64           `json:"every_ms,omitempty"`
@@ -277,58 +282,99 @@ func scheduleList(a *app) *cobra.Command {
   LAST RUN   the state of the job of the last tick
   SOURCE     whether workers declare the schedule, or an operator has put it
 
-Standard error says why a schedule is not sending on time, and if no worker declares it any more.`,
+Standard error says why a schedule is not sending on time, and if no worker declares it any more. With --shards, each
+schedule appears as the shard on which it ticks has it.`,
 		Args: noArguments,
-		RunE: a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
-			list, err := c.Schedules(ctx, topic)
-			if err != nil {
-				return err
-			}
-			rows := make([]scheduleRow, len(list))
-			for i := range list {
-				if rows[i] = newScheduleRow(&list[i]); rows[i].Problem != "" {
-					a.note("leasemq: schedule %s: %s", rows[i].Name, rows[i].Problem)
-				}
-				if rows[i].Undeclared {
-					a.note("leasemq: no worker declares the schedule %s; if it is left over, run: leasemq schedule delete %[1]s", rows[i].Name)
-				}
-			}
-			return a.print(rows, func(w io.Writer) {
-				fmt.Fprintln(w, "SCHEDULE\tTOPIC\tWHEN\tNEXT TICK\tIN\tLAST TICK\tSENT\tSKIPPED\tMISSED\tLAST RUN\tSOURCE")
-				for _, r := range rows {
-					next := tickText(r.Next, r.Zone)
-					if r.Paused {
-						next = "paused"
-					}
-					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%d\t%d\t%d\t%s\t%s\n", r.Name, r.Topic, r.when(),
-						next, untilTick(r.Next), tickText(r.Last, r.Zone), r.Sent, r.Skipped, r.Missed, cmp.Or(r.LastRun, "-"), r.Source)
-				}
-			})
-		}),
 	}
+	single := a.asks(func(ctx context.Context, c *client.Client, _ []string) error {
+		list, err := c.Schedules(ctx, topic)
+		if err != nil {
+			return err
+		}
+		rows := make([]scheduleRow, len(list))
+		for i := range list {
+			rows[i] = newScheduleRow(&list[i])
+		}
+		return a.printSchedules(rows)
+	})
+	c.RunE = a.withShards(single, func(_ context.Context, shards *shardlist.Survey, _ []string) error {
+		rows := []scheduleRow{}
+		for _, s := range shards.Schedules() {
+			if row := newScheduleRow(s.ScheduleInfo); topic == "" || row.Topic == topic {
+				row.Shard = s.Shard
+				rows = append(rows, row)
+			}
+		}
+		return a.printSchedules(rows)
+	})
 	c.Flags().StringVar(&topic, "topic", "", "list only the schedules of this topic")
 	return c
 }
 
+func (a *app) printSchedules(rows []scheduleRow) error {
+	for _, r := range rows {
+		if r.Problem != "" {
+			a.note("leasemq: schedule %s: %s", r.Name, r.Problem)
+		}
+		if r.Undeclared {
+			a.note("leasemq: no worker declares the schedule %s; if it is left over, run: leasemq schedule delete %[1]s", r.Name)
+		}
+	}
+	return a.print(rows, func(w io.Writer) {
+		endLine := func(shard string) {
+			if a.hasAllShards {
+				fmt.Fprint(w, "\t", shard)
+			}
+			fmt.Fprintln(w)
+		}
+		fmt.Fprint(w, "SCHEDULE\tTOPIC\tWHEN\tNEXT TICK\tIN\tLAST TICK\tSENT\tSKIPPED\tMISSED\tLAST RUN\tSOURCE")
+		endLine("SHARD")
+		for _, r := range rows {
+			next := tickText(r.Next, r.Zone)
+			if r.Paused {
+				next = "paused"
+			}
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%d\t%d\t%d\t%s\t%s", r.Name, r.Topic, r.when(),
+				next, untilTick(r.Next), tickText(r.Last, r.Zone), r.Sent, r.Skipped, r.Missed, cmp.Or(r.LastRun, "-"), r.Source)
+			endLine(r.Shard)
+		}
+	})
+}
+
 func scheduleDelete(a *app) *cobra.Command {
 	c := &cobra.Command{
-		Use:     "delete NAME",
-		Aliases: deleteAliases,
-		Short:   "Delete a schedule and keep the messages that it has sent",
-		Args:    oneName("schedule"),
-		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
-			if err := c.DeleteSchedule(ctx, args[0]); err != nil {
-				return err
-			}
-			if s := findSchedule(ctx, c, args[0]); s != nil && s.Declared {
-				a.note("leasemq: running workers declare the schedule, so it exists again; leasemq schedule pause %s stops its ticks", s.Name)
-			}
-			return a.done("deleted", "schedule", args[0])
-		}),
+		Use:               "delete NAME",
+		Aliases:           deleteAliases,
+		Short:             "Delete a schedule and keep the messages that it has sent",
+		Args:              oneName("schedule"),
+		RunE:              a.withShards(a.asks(a.deleteSchedule), a.deleteScheduleOnShards),
 		ValidArgsFunction: a.completeName(scheduleNames),
 	}
 	a.addIfExists(c, "schedule", client.ErrScheduleNotFound)
 	return c
+}
+
+func (a *app) deleteSchedule(ctx context.Context, c *client.Client, args []string) error {
+	if err := c.DeleteSchedule(ctx, args[0]); err != nil {
+		return err
+	}
+	if s := findSchedule(ctx, c, args[0]); s != nil && s.Declared {
+		a.note("leasemq: running workers declare the schedule, so it exists again; leasemq schedule pause %s stops its ticks", s.Name)
+	}
+	return a.done("deleted", "schedule", args[0])
+}
+
+// deleteScheduleOnShards fails for a missing schedule only if no shard has it.
+func (a *app) deleteScheduleOnShards(ctx context.Context, shards *shardlist.Survey, args []string) error {
+	if _, err := shards.ShardOfSchedule(args[0]); err != nil {
+		return err
+	}
+	return a.onEachShard(a.withinTimeout(func(ctx context.Context, c *client.Client, args []string) error {
+		if err := a.deleteSchedule(ctx, c, args); !errors.Is(err, client.ErrScheduleNotFound) {
+			return err
+		}
+		return a.done("not found", "schedule", args[0])
+	}))(ctx, shards, args)
 }
 
 func scheduleNames(ctx context.Context, c *client.Client) (names []string, err error) {
@@ -371,7 +417,7 @@ func schedulePause(a *app) *cobra.Command {
 		Long: `Stops the ticks of a schedule until 'leasemq schedule resume'. The pause survives restarts,
 'schedule put' and 'apply'. Messages that the schedule has already sent are still delivered.`,
 		Args: oneName("schedule"), ValidArgsFunction: a.completeName(scheduleNames),
-		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
+		RunE: a.asksEachShard(func(ctx context.Context, c *client.Client, args []string) error {
 			return a.changeSchedule(ctx, c, args[0], admin.PauseSchedule, "paused", "was already paused")
 		}),
 	}
@@ -384,34 +430,60 @@ func scheduleResume(a *app) *cobra.Command {
 		Long: `Ends the pause of a schedule. The ticks that fell into the pause are not sent; to make up for one,
 use 'leasemq schedule run'.`,
 		Args: oneName("schedule"), ValidArgsFunction: a.completeName(scheduleNames),
-		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
+		RunE: a.asksEachShard(func(ctx context.Context, c *client.Client, args []string) error {
 			return a.changeSchedule(ctx, c, args[0], admin.ResumeSchedule, "resumed", "was not paused")
 		}),
 	}
 }
 
 func scheduleRun(a *app) *cobra.Command {
+	run := func(ctx context.Context, c *client.Client, name, shard string) error {
+		ctx, cancel := context.WithTimeout(ctx, a.timeout)
+		defer cancel()
+		id, err := admin.RunSchedule(ctx, c, name)
+		if err != nil {
+			return err
+		}
+		result := struct {
+			Done     string           `json:"done"`
+			ID       client.MessageID `json:"id"`
+			Schedule string           `json:"schedule"`
+			Shard    string           `json:"shard,omitempty"`
+		}{"sent", id, name, shard}
+		where := ""
+		if shard != "" {
+			where = " on shard " + shard
+		}
+		return a.print(result, func(w io.Writer) { fmt.Fprintf(w, "schedule %s sent message %s%s\n", name, id, where) })
+	}
+	single := a.connects(func(ctx context.Context, c *client.Client, args []string) error { return run(ctx, c, args[0], "") })
 	return &cobra.Command{
 		Use:   "run NAME",
 		Short: "Send the message of a schedule now",
 		Long: `Sends the message of a schedule now, even if the schedule is paused or its previous job is open.
 The message has the current time as its tick. The schedule's ticks and counts do not change, and
---skip-if-open ignores this job.`,
+--skip-if-open ignores this job. With --shards, only the shard on which the schedule ticks sends it.`,
 		Args: oneName("schedule"), ValidArgsFunction: a.completeName(scheduleNames),
-		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
-			id, err := admin.RunSchedule(ctx, c, args[0])
+		RunE: a.withShards(single, func(ctx context.Context, shards *shardlist.Survey, args []string) error {
+			shard, err := shards.ShardOfSchedule(args[0])
 			if err != nil {
 				return err
 			}
-			return a.print(map[string]any{"done": "sent", "schedule": args[0], "id": id}, func(w io.Writer) {
-				fmt.Fprintf(w, "schedule %s sent message %s\n", args[0], id)
-			})
+			return run(ctx, shards.Client(shard), args[0], shard)
 		}),
 	}
 }
 
 func scheduleReset(a *app) *cobra.Command {
 	var all bool
+	reset := func(ctx context.Context, c *client.Client, args []string) error {
+		if all {
+			return a.resetSchedules(ctx, c)
+		}
+		ctx, cancel := context.WithTimeout(ctx, a.timeout)
+		defer cancel()
+		return a.changeSchedule(ctx, c, args[0], admin.ResetSchedule, "reset", "is not ahead of the clock")
+	}
 	c := &cobra.Command{
 		Use:   "reset (NAME | --all)",
 		Short: "Let schedules continue from now after the broker's clock was ahead",
@@ -429,14 +501,7 @@ A schedule that is not ahead of the clock stays as it is, and a paused one stays
 			return oneName("schedule")(c, args)
 		},
 		ValidArgsFunction: a.completeName(scheduleNames),
-		RunE: a.connects(func(ctx context.Context, c *client.Client, args []string) error {
-			if all {
-				return a.resetSchedules(ctx, c)
-			}
-			ctx, cancel := context.WithTimeout(ctx, a.timeout)
-			defer cancel()
-			return a.changeSchedule(ctx, c, args[0], admin.ResetSchedule, "reset", "is not ahead of the clock")
-		}),
+		RunE:              a.withShards(a.connects(reset), a.onEachShard(reset)),
 	}
 	c.Flags().BoolVar(&all, "all", false, "reset every schedule that is ahead of the clock")
 	return c

@@ -17,39 +17,42 @@ import (
 func (a *app) shardCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "shard",
-		Short: "Set and show the list of shards",
+		Short: "Set the list of shards, and compare the shards",
 		Args:  onlyCommands,
 		RunE:  needsSubcommand,
 	}
-	c.AddCommand(a.shardSetCommand(), a.shardShowCommand())
+	c.AddCommand(a.shardSetCommand(), a.shardShowCommand(), a.shardCheckCommand())
 	return c
 }
 
 const shardSetHelp = `Stores each shard's name and the list of all names in that shard's log. A shard then refuses the keys of the
 others, and a schedule ticks only on the shard of its name. LIST is the senders' list. See docs/shards.md.
 
-The command checks every shard before it changes one. Without --force, it refuses if:
+The command checks every shard before it changes one, which can take minutes with a large backlog. Without --force, it
+refuses if:
 
-  - a shard can lose keys while it has live unique keys, or open jobs in an ordered or assigned group;
+  - a key would move while its unique key is live, or while it has open jobs in a group that orders or limits keys;
   - a schedule would move to a shard that lacks it, or on which it differs in being paused;
   - a shard of the stored list is neither in LIST nor in --leaving.
 
 If the command is interrupted, run it again.`
 
+func oneShardList(c *cobra.Command, args []string) error {
+	if len(args) != 1 || c.Flags().Changed("addr") {
+		return errors.New("pass one list such as a=host1:7650,b=host2:7650, which replaces --addr")
+	}
+	return nil
+}
+
 func (a *app) shardSetCommand() *cobra.Command {
 	var change shardlist.Change
 	var leaving string
 	c := &cobra.Command{
-		Use:     "set LIST",
-		Short:   "Store the list of shards on every shard",
-		Long:    shardSetHelp,
-		Example: "  leasemq shard set a=host1:7650,b=host2:7650,c=host3:7650\n  leasemq shard set a=host1:7650,b=host2:7650 --leaving c=host3:7650",
-		Args: func(c *cobra.Command, args []string) error {
-			if len(args) != 1 || c.Flags().Changed("addr") {
-				return errors.New("pass one list such as a=host1:7650,b=host2:7650, which replaces --addr")
-			}
-			return nil
-		},
+		Use:               "set LIST",
+		Short:             "Store the list of shards on every shard",
+		Long:              shardSetHelp,
+		Example:           "  leasemq shard set a=host1:7650,b=host2:7650,c=host3:7650\n  leasemq shard set a=host1:7650,b=host2:7650 --leaving c=host3:7650",
+		Args:              oneShardList,
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: a.does(func(ctx context.Context, args []string) (err error) {
 			if change.Shards, err = a.dialShards(ctx, "LIST", args[0]); err != nil {
@@ -123,8 +126,8 @@ func (a *app) shardShowCommand() *cobra.Command {
 func (a *app) noteShardedSchedules(ctx context.Context, c *client.Client) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	if shards, _ := plumbing.ShowShards(ctx, c); len(shards.Names) > 1 {
-		a.note("leasemq: a schedule ticks only on the shard of its name, so apply the file to all of %s", strings.Join(shards.Names, ","))
+	if shards, _ := plumbing.ShowShards(ctx, c); len(shards.Names) > 1 && !a.hasAllShards {
+		a.note("leasemq: a schedule ticks only on the shard of its name, so apply the file to all of %s with --shards", strings.Join(shards.Names, ","))
 	}
 }
 
@@ -135,8 +138,8 @@ func (a *app) noteScheduleShard(ctx context.Context, c *client.Client, s *client
 		return false
 	}
 	owner := shardlist.OwnerOf(shards.Names, s)
-	if owner != shards.Name {
-		a.note("leasemq: schedule %s ticks only on shard %s, so run this command on every shard", s.Name, owner)
+	if owner != shards.Name && !a.hasAllShards {
+		a.note("leasemq: schedule %s ticks only on shard %s, so run this command on every shard with --shards", s.Name, owner)
 	}
 	return owner != shards.Name
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -107,7 +108,7 @@ func TestUpgradedShardsGetTheirListUnderLoad(t *testing.T) {
 		put := "schedule put " + keyOn("b", "ab") + " --topic ticks --every 1m"
 		commandLine(t, s["a"], put)
 		for name, b := range s {
-			commandLine(t, b, "send --topic orders --unique-key live job")
+			commandLine(t, b, "send --topic orders --unique-key "+keyOn("c", "abc")+" job")
 			b.stop()
 			b.options.Shard = name
 			b.start()
@@ -148,5 +149,103 @@ func TestWorkerSaysThatOnlyAnotherShardTicksItsSchedule(t *testing.T) {
 			noError(t, err)
 			wantAll(t, log.String(), want)
 		}
+	})
+}
+
+// newShards starts a shard for each letter of names, and stores their list.
+func newShards(t *testing.T, names string) shardSet {
+	time.Sleep(time.Second) // away from the ticks
+	s := shardSet{}
+	for name := range strings.SplitSeq(names, "") {
+		s[name] = newBroker(t, "--shard", name)
+	}
+	succeeds(t, "", "shard", "set", s.list(names))
+	return s
+}
+
+func TestApplyAndTheCommandsForSchedulesReachEveryShard(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		s, name := newShards(t, "abc"), keyOn("b", "abc")
+		sharded := func(line string) []string { return append(strings.Fields(line), "--shards", s.list("abc")) }
+		file := "topics:\n  ticks:\nschedules:\n  " + name + ": {topic: ticks, every: 1m}\n"
+		if got := succeeds(t, file, sharded("apply -")...); strings.Count(got.stdout, "created schedule") != 3 || got.stderr != "" {
+			t.Errorf("apply prints %+v", got)
+		}
+		s.wantEachTickOnce(t)
+		succeeds(t, "", "shard", "check", s.list("abc"))
+
+		fails(t, exitError, "--shards lacks b", "schedule", "pause", name, "--shards", s.list("ac"))
+		wantAll(t, succeeds(t, "", sharded("schedule pause -o json "+name)...).stdout, `{"shards":{"a":{"done":"paused"`, `"c":{"done":"paused"`)
+		before := s.ticks(t)
+		if time.Sleep(3 * time.Minute); s.ticks(t) != before {
+			t.Error("a paused schedule has ticked")
+		}
+		succeeds(t, "", sharded("schedule resume "+name)...)
+		succeeds(t, "", sharded("schedule reset --all")...)
+		s.wantEachTickOnce(t)
+		wantAll(t, succeeds(t, "", sharded("schedule run "+name)...).stdout, "on shard b")
+		succeeds(t, "", sharded("schedule put "+name+" --topic ticks --every 2m")...)
+		list := succeeds(t, "", sharded("schedule list -o json")...)
+		if wantAll(t, list.stdout, `"shard":"b"`, `"every_ms":120000`, `"sent":6`); strings.Count(list.stdout, name) != 1 || list.stderr != "" {
+			t.Errorf("the list is %+v", list)
+		}
+
+		commandLine(t, s["b"], "schedule delete "+name)
+		wantAll(t, succeeds(t, "", sharded("schedule list")...).stderr, "it never ticks, because shard b lacks it")
+		fails(t, exitError, "has failed on b", sharded("schedule resume "+name)...)
+		succeeds(t, "", sharded("schedule delete "+name)...)
+		fails(t, exitError, "no shard has the schedule", sharded("schedule delete "+name)...)
+		succeeds(t, "", sharded("schedule delete --if-exists "+name)...)
+
+		commandLine(t, s["c"], "topic create wide --queues 16")
+		narrow := filepath.Join(t.TempDir(), "narrow.yaml")
+		noError(t, os.WriteFile(narrow, []byte("topics:\n  wide: {queues: 2}\n"), 0o600))
+		fails(t, exitUsage, "cannot be applied to shard c", sharded("apply "+narrow)...)
+		if topics := commandLine(t, s["a"], "topic list").stdout; strings.Contains(topics, "wide") {
+			t.Errorf("a shard was changed although another one has refused the file:\n%s", topics)
+		}
+		s["c"].stop()
+		fails(t, exitError, "shard c", sharded("schedule put "+name+" --topic ticks --every 1m")...)
+	})
+}
+
+func TestShardCheckNamesEachDifference(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		s, moved, lost := newShards(t, "ab"), keyOn("c", "abc"), keyOn("b", "abc")
+		check := func() result { return leasemq(t, strings.NewReader(""), "shard", "check", s.list("abc")) }
+		wantDifferences := func(want ...string) {
+			t.Helper()
+			if got := check(); got.code != exitError || got.stdout != strings.Join(want, "\n")+"\n" {
+				t.Errorf("the exit code is %d, and the output:\n%s%s", got.code, got.stdout, got.stderr)
+			}
+		}
+		s["c"] = newBroker(t, "--shard", "c")
+		file := "topics:\n  ticks:\ngroups:\n  billing: {topics: [ticks]}\nschedules:\n  " + moved + ": {topic: ticks, every: 1m}\n"
+		succeeds(t, file, "apply", "-", "--shards", s.list("abc"))
+		former := []string{"a", "b"}[protocol.ShardOfKey([]string{"a", "b"}, moved)]
+		backup := filepath.Join(testdir.New(t), "backup")
+		at(t, s[former], "", "backup", backup)
+		succeeds(t, "", "shard", "set", s.list("abc"))
+		wantAll(t, succeeds(t, "", "shard", "check", s.list("abc")).stdout, "the same list")
+
+		s[former].stop()
+		s[former].options.Dir = filepath.Join(testdir.New(t), "data")
+		succeeds(t, "", "restore", backup, "--data", s[former].options.Dir)
+		s[former].start()
+		oldList := "shard " + former + " has the list a,b instead of a,b,c"
+		wantDifferences(oldList, "schedule "+moved+": it ticks on each of "+former+",c")
+		wantAll(t, succeeds(t, "", "send", "--shards", s.list("abc"), "--topic", "ticks", "job").stderr, oldList)
+		succeeds(t, "", "shard", "set", s.list("abc"))
+
+		commandLine(t, s["a"], "schedule put "+lost+" --topic ticks --every 1m")
+		commandLine(t, s["b"], "group update billing --ordered")
+		commandLine(t, s["c"], "topic create extra")
+		wantDifferences(
+			"groups > billing > ordered: false on a,c; true on b",
+			"topics > extra: missing on a,b; present on c",
+			"schedule "+lost+": it never ticks, because shard b lacks it",
+			"schedule "+lost+": missing on b,c")
+		commandLine(t, s["c"], "schedule pause "+moved)
+		wantAll(t, check().stdout, "paused is false on a, but true on c")
 	})
 }

@@ -1,4 +1,4 @@
-# Apply this file to every shard before its workers start.
+# Apply this file with --shards before the workers start.
 topics:
   orders:
 groups:

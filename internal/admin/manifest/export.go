@@ -44,6 +44,8 @@ type exporter struct {
 	findTags FindTags
 	text     bytes.Buffer
 	warnings []string
+
+	withAllRules bool // see Definitions
 }
 
 func (e *exporter) line(depth int, format string, args ...any) {
@@ -125,6 +127,10 @@ func (e *exporter) writeGroups(ctx context.Context) error {
 func (e *exporter) writeRules(rules protocol.GroupRules, sources plumbing.Sources) {
 	if rules.CheckPeriods() != nil { // version 0.11 stored and ignored this period, and apply refuses it
 		rules.RatePerMs = protocol.DefaultRatePerMs
+	}
+	if e.withAllRules {
+		e.fields(2, groupFields(rules))
+		return
 	}
 	profile := storedProfile(rules, sources)
 	implied := rulesOfNewGroup(protocol.GroupRules{})

@@ -1,4 +1,4 @@
-// Package shardlist stores the list of shards on every shard.
+// Package shardlist stores the list of shards on every shard, and compares the shards.
 //
 // Shards know nothing of each other, so a change is not atomic. Each shard checks its own jobs and unique keys when it
 // stores the list. This package checks what needs several shards, and lets a shard give up its keys before another one
@@ -19,6 +19,9 @@ import (
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
+
+// checkWithin limits the time in which a shard checks its keys. It may have to read every message of a large backlog.
+const checkWithin = 15 * time.Minute
 
 // Change is a new list of shards.
 type Change struct {
@@ -59,9 +62,9 @@ func (s *shard) turn(names []string) int {
 // Apply checks all shards, and then stores the list. It returns the shards that lacked the list.
 func (c *Change) Apply(ctx context.Context) (changed []string, err error) {
 	names := c.Shards.Names()
-	all, err := c.read(ctx)
+	all, err := read(ctx, c.AnswerWithin, c.Shards, c.Leaving)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%w; nothing was changed", err)
 	}
 	slices.SortStableFunc(all, func(a, b *shard) int { return cmp.Compare(a.turn(names), b.turn(names)) })
 	lacking := slices.DeleteFunc(slices.Clone(all), func(s *shard) bool { return slices.Equal(s.stored.Names, names) })
@@ -97,15 +100,19 @@ func (c *Change) Apply(ctx context.Context) (changed []string, err error) {
 }
 
 func (c *Change) set(ctx context.Context, s *shard, r protocol.SetShardsRequest) error {
-	ctx, cancel := context.WithTimeout(ctx, c.AnswerWithin)
+	within := c.AnswerWithin
+	if !r.Force {
+		within = max(within, checkWithin)
+	}
+	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
 	r.Name = s.name
 	return plumbing.SetShards(ctx, s.client, &r)
 }
 
 // read asks every shard for its list and its schedules.
-func (c *Change) read(ctx context.Context) (all []*shard, err error) {
-	for _, shards := range []*client.Shards{c.Shards, c.Leaving} {
+func read(ctx context.Context, within time.Duration, lists ...*client.Shards) (all []*shard, err error) {
+	for _, shards := range lists {
 		if shards == nil {
 			continue
 		}
@@ -114,13 +121,13 @@ func (c *Change) read(ctx context.Context) (all []*shard, err error) {
 				return nil, fmt.Errorf("shard %s cannot both stay and leave", name)
 			}
 			s := &shard{name: name, client: shards.Client(name)}
-			ctx, cancel := context.WithTimeout(ctx, c.AnswerWithin)
+			ctx, cancel := context.WithTimeout(ctx, within)
 			if s.stored, err = plumbing.ShowShards(ctx, s.client); err == nil {
 				s.schedules, err = s.client.Schedules(ctx, "")
 			}
 			cancel()
 			if err != nil {
-				return nil, fmt.Errorf("shard %s: %w; nothing was changed", name, err)
+				return nil, fmt.Errorf("shard %s: %w", name, err)
 			}
 			all = append(all, s)
 		}
@@ -135,17 +142,25 @@ func find(all []*shard, name string) *shard {
 	return nil
 }
 
-// omittedShards describes the shards that would keep their keys and schedules, although others get them.
-func omittedShards(all []*shard) (risks []string) {
+// omitted returns the shards that a stored list names, and that are not among all.
+func omitted(all []*shard) (names []string) {
 	for _, s := range all {
 		for _, name := range s.stored.Names {
 			if find(all, name) == nil {
-				risks = append(risks, fmt.Sprintf("shard %s would keep its keys and schedules; add it to the list, or to --leaving", name))
+				names = append(names, name)
 			}
 		}
 	}
-	slices.Sort(risks)
-	return slices.Compact(risks)
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// omittedShards describes the shards that would keep their keys and schedules, although others get them.
+func omittedShards(all []*shard) (risks []string) {
+	for _, name := range omitted(all) {
+		risks = append(risks, fmt.Sprintf("shard %s would keep its keys and schedules; add it to the list, or to --leaving", name))
+	}
+	return risks
 }
 
 // stoppedSchedules describes the schedules of the shards in lacking that would not continue as they are.

@@ -1,0 +1,48 @@
+package manifest
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/goccy/go-yaml"
+)
+
+// PathSeparator joins the keys in a path of Definitions.
+const PathSeparator = " > "
+
+// Definitions returns the topics, groups and users that Export would write, for a comparison of brokers. Each value has the
+// path of its keys, such as "topics > orders > queues", and an object has the value "". Unlike the file, the result has
+// all rules of a group, wherever they come from.
+func Definitions(ctx context.Context, b Broker, findTags FindTags) (map[string]string, error) {
+	e := exporter{Broker: b, findTags: findTags, withAllRules: true}
+	for _, write := range []func(context.Context) error{e.writeTopics, e.writeGroups, e.writeUsers} {
+		if err := write(ctx); err != nil {
+			return nil, err
+		}
+	}
+	var sections yaml.MapSlice
+	if err := yaml.UnmarshalWithOptions(e.text.Bytes(), &sections, yaml.UseOrderedMap()); err != nil {
+		return nil, err
+	}
+	values := map[string]string{}
+	for _, section := range sections {
+		objects, _ := section.Value.(yaml.MapSlice)
+		addValues(values, fmt.Sprint(section.Key), objects)
+	}
+	return values, nil
+}
+
+func addValues(values map[string]string, parent string, items yaml.MapSlice) {
+	for _, item := range items {
+		path := parent + PathSeparator + fmt.Sprint(item.Key)
+		switch value := item.Value.(type) {
+		case nil:
+			values[path] = ""
+		case yaml.MapSlice:
+			values[path] = ""
+			addValues(values, path, value)
+		default:
+			values[path] = fmt.Sprint(value)
+		}
+	}
+}
