@@ -44,7 +44,7 @@ func TestOutageInTheBrowser(t *testing.T) {
 	left := 28
 	for range 2 { // each task has its own row
 		b.shows(fmt.Sprintf("Retrying jobs: %d messages of mail", left))
-		inRow := eval[int](b, `Number(document.querySelector("#content tbody td").textContent)`)
+		inRow := eval[int](b, `Number(document.querySelector("#content tr:not(.gone) td").textContent)`)
 		b.press("#content", "Retry now")
 		b.shows(fmt.Sprintf("Retry %d messages now?", inRow))
 		b.press("dialog", "Retry now")
