@@ -141,3 +141,26 @@ func TestEveryCommandRunsUnderAQuotaAndInAMesh(t *testing.T) {
 		}
 	}
 }
+
+// Kubernetes leaves a reference to an undefined variable as it is, and a malformed GOMEMLIMIT ends every Go program.
+func TestTheCheckGetsNoVariableThatRefersToAnother(t *testing.T) {
+	t.Parallel()
+	const values = "extraEnv[0].name=MIB,extraEnv[0].valueFrom.resourceFieldRef.resource=limits.memory," +
+		"extraEnv[1].name=GOMEMLIMIT,extraEnv[1].value=$(MIB)MiB,extraEnv[2].name=EMPTY"
+	env := fmt.Sprint(field(render(t, "leasemq", values)["Job leasemq-check"], "spec.template.spec.containers.env"))
+	if strings.Contains(env, "GOMEMLIMIT") || !strings.Contains(env, "EMPTY") {
+		t.Errorf("the check has %s", env)
+	}
+}
+
+// Kubernetes refuses a pod with an AppArmor annotation for a container that it lacks.
+func TestNoCommandGetsTheAppArmorAnnotationOfTheBroker(t *testing.T) {
+	t.Parallel()
+	const key = "container.apparmor.security.beta.kubernetes.io/broker"
+	all := render(t, "leasemq", everything+",podAnnotations."+strings.ReplaceAll(key, ".", `\.`)+"=runtime/default")
+	for name, object := range all {
+		if has := strings.Contains(fmt.Sprint(object), key); has != (name == "StatefulSet leasemq") {
+			t.Errorf("%s has the annotation: %v", name, has)
+		}
+	}
+}

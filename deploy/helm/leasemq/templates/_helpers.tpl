@@ -111,9 +111,10 @@ resources:
   limits: {cpu: 250m, memory: 256Mi} # a quota on a limit admits no pod without it
 {{- end }}
 
-{{/* The annotations of a pod that runs one command. */}}
+{{/* The annotations of a pod that runs one command. Kubernetes refuses one for AppArmor that names a missing container. */}}
 {{- define "leasemq.commandAnnotations" -}}
-{{ mergeOverwrite (dict) (.Values.podAnnotations | default dict) (.Values.jobAnnotations | default dict) | toJson }}
+{{- $shared := omit (.Values.podAnnotations | default dict) "container.apparmor.security.beta.kubernetes.io/broker" -}}
+{{ mergeOverwrite $shared (.Values.jobAnnotations | default dict) | toJson }}
 {{- end }}
 
 {{/*

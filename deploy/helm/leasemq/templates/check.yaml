@@ -44,7 +44,7 @@ spec:
           env:
             {{- include "leasemq.brokerEnv" . | trim | nindent 12 }}
             {{- range .Values.extraEnv }}
-            {{- if not .valueFrom }}
+            {{- if not (or .valueFrom (contains "$(" (toString .value))) }}
             - {{ toJson . }}
             {{- end }}
             {{- end }}
