@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/storage/scheduler"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -183,6 +185,14 @@ func TestAShardKeepsKeysThatAreInUse(t *testing.T) {
 			c.setShards("a", twoShards...) // it only gains keys
 		})
 	}
+	t.Run("uncommitted messages in an assigned group", func(t *testing.T) {
+		c := newRig(t, nil).assigned(1, protocol.GroupRules{})
+		c.pullAll()
+		c.send("jobs", codec.Message{Key: moving})
+		c.wantRefusal(protocol.OpSetShards, growShards, protocol.Invalid, "open jobs of group g")
+		c.pullAll()
+		c.ok(protocol.OpSetShards, 0, growShards, nil)
+	})
 	t.Run("a key within its window", func(t *testing.T) {
 		r := newRig(t, nil)
 		c := r.dial()
@@ -250,5 +260,76 @@ func TestOnlyKeysThatMoveKeepAShardFromItsNewList(t *testing.T) {
 			send(last)
 			c.wantRefusal(protocol.OpSetShards, growShards, protocol.Invalid, name)
 		}
+	}
+}
+
+// The gateway stores a transaction as a delayed message, which is then released or recalled.
+func TestGeneratedKeysOfFormerDelayedMessagesDoNotKeepAShardFromItsNewList(t *testing.T) {
+	r := newRig(t, nil)
+	c := r.dial()
+	send := func(id string) protocol.DelayRef {
+		m := after(time.Hour, id)
+		m.UniqueKey, m.Properties = keyOfShard("b", id+"#"), []codec.Property{{Name: codec.PropertyGatewayBorn, Value: "1 host"}}
+		sent := c.send("jobs", m)[0]
+		return protocol.DelayRef{Handle: sent.Handle, MessageID: sent.MessageID}
+	}
+	c.reschedule("jobs", send("committed"), 0)
+	c.recall("jobs", send("rolled back"))
+	r.advance(time.Second)
+	r.want(c.bodies("jobs"), "committed")
+	c.ok(protocol.OpSetShards, 0, growShards, nil)
+	r.take()
+	r.restart()
+	r.dial().ok(protocol.OpSetShards, 0, growShards, nil)
+}
+
+// pausingDelays holds up the check of the keys after it has listed the delayed messages of the only topic.
+type pausingDelays struct {
+	*scheduler.Scheduler
+	listed, resume chan struct{}
+}
+
+func (d pausingDelays) ListPage(
+	ctx context.Context, topic uint32, match scheduler.Match, listID uint64, from scheduler.ListPlace, most int,
+) (protocol.ListDelayedAnswer, error) {
+	page, err := d.Scheduler.ListPage(ctx, topic, match, listID, from, most)
+	close(d.listed)
+	<-d.resume
+	return page, err
+}
+
+// growShardsDuring asks to share the keys of shard a with b, and calls meanwhile in the middle of the check.
+func (r *rig) growShardsDuring(meanwhile func()) answer {
+	delays := pausingDelays{r.e.node.Delays, make(chan struct{}), make(chan struct{})}
+	r.e.node.Reader.Delays = delays
+	c := r.dial()
+	request := c.start(protocol.OpSetShards, 0, &protocol.SetShardsRequest{Name: "a", Names: twoShards})
+	func() {
+		defer close(delays.resume)
+		<-delays.listed
+		meanwhile()
+	}()
+	return c.wait(request)
+}
+
+func TestAShardCountsTheKeysThatAreSentDuringItsCheck(t *testing.T) {
+	for shard, want := range map[string]protocol.Status{"a": protocol.OK, "b": protocol.Invalid} {
+		r := newRig(t, nil)
+		c, session := r.keyed(protocol.GroupRules{Ordered: true})
+		c.take(session, 1)
+		delayed := after(time.Hour, "delayed")
+		delayed.OrderKey = keyOfShard(shard, "")
+		if a := r.growShardsDuring(func() { c.send("jobs", delayed) }); a.Status != want {
+			t.Errorf("with a key of shard %s: %s %q, want %s", shard, a.Status, a.body, want)
+		}
+	}
+}
+
+// A move refuses all changes while it waits for those that have begun.
+func TestTheCheckOfKeysGivesWayToAMove(t *testing.T) {
+	r := newRig(t, nil)
+	r.dial().send("jobs", codec.Message{})
+	if a := r.growShardsDuring(func() { r.e.node.HandedOver.Store(true) }); a.Status != protocol.Draining {
+		t.Errorf("%s %q, want DRAINING", a.Status, a.body)
 	}
 }

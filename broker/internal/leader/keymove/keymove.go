@@ -7,7 +7,6 @@ package keymove
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -146,10 +145,13 @@ func refusal(format string, args ...any) error {
 	return request.Refusal(protocol.Invalid, 0, fmt.Sprintf(format, args...))
 }
 
-// interruption returns an error if nobody waits for the result any more.
+// interruption returns an error if nobody waits for the result any more, or if the check would delay a shutdown or a move.
 func (c *Check) interruption() error {
-	if c.client.Gone() {
+	switch {
+	case c.client.Gone():
 		return errAbandoned
+	case c.nd.Stopping():
+		return node.ErrStopping
 	}
 	return c.nd.Ctx.Err()
 }
@@ -158,15 +160,18 @@ func (c *Check) interruption() error {
 func (c *Check) checkDelayed(id uint32, t topic) error {
 	listID, from := rand.Uint64()|1, scheduler.ListPlace{}
 	for {
-		page, err := c.nd.Delays.ListPage(c.nd.Ctx, id, scheduler.Match{}, listID, from, pageSize)
-		if err := cmp.Or(err, c.interruption()); err != nil {
+		page, err := c.nd.Reader.Delays.ListPage(c.nd.Ctx, id, scheduler.Match{}, listID, from, pageSize)
+		if err != nil {
 			return node.UnreadableNow(err)
+		}
+		if err := c.interruption(); err != nil {
+			return err
 		}
 		for i, row := range page.Rows {
 			if len(t.readers) == 0 && page.UniqueKeys[i] == "" {
 				continue
 			}
-			raw, err := c.nd.Delays.Read(c.nd.Ctx, id, protocol.DelayRef{Handle: row.Handle, MessageID: row.MessageID})
+			raw, err := c.nd.Reader.Delays.Read(c.nd.Ctx, id, protocol.DelayRef{Handle: row.Handle, MessageID: row.MessageID})
 			if err != nil {
 				return node.UnreadableNow(err)
 			}
