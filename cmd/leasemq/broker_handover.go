@@ -39,7 +39,9 @@ last changes. If you will not promote that one, add --force.
 complete. If the standby is lost, add --force.
 
 After a promotion, or on a broker that has not moved, --cancel --force makes this site the current
-one, which all clients accept. Stop the promoted site first, or both will deliver the same jobs.`,
+one, which all clients accept. Every other site of this data then stops as soon as it hears of that,
+so never run it on a test copy that was restored without --new-identity. Stop the promoted site first,
+because both deliver the same jobs until they reach each other.`,
 		Example: `  leasemq broker move
   leasemq broker move --cancel`,
 		Args: noArguments,

@@ -70,7 +70,7 @@ func (sb *subscriptions) endPauses() {
 // prepareStop begins or cancels a drain.
 func (sb *subscriptions) prepareStop(o *request.Request, r *protocol.PrepareStopRequest) {
 	if sb.HandedOver.Load() {
-		o.Refuse(protocol.Invalid, 0, "the broker has handed over to its standby: 'leasemq broker move --cancel' calls the move off")
+		o.Refuse(protocol.Invalid, 0, sb.HandOver.Load().Text)
 		return
 	}
 	if r.ForMs == 0 {

@@ -19,6 +19,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/backup"
 	"github.com/leasemq/leasemq/internal/state/sites"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -102,6 +103,9 @@ func TestOnlyANewerSiteWithTheSameKeyStopsABroker(t *testing.T) {
 			t.Errorf("a cancellation without force: %v", err)
 		}
 		startStandby(old, t.TempDir()).failsWith("a promoted standby has replaced")
+		if err := plumbing.PrepareStop(t.Context(), old.Client, 0); !strings.Contains(fmt.Sprint(err), sites.ServeAgainCommand) {
+			t.Errorf("the end of a drain on the replaced site: %v", err)
+		}
 
 		must(t, old.cancelMove(true))
 		promoted.tellFor(old.dialRaw)

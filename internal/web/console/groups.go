@@ -207,7 +207,7 @@ func chooseGroups(rows []groupRow, q url.Values) (list[groupRow], error) {
 var shownStats = []string{
 	"messages_sent", "messages_acked", "disk_left", "disk_reserve_short", "drain_left_ms",
 	"cluster_voters", "cluster_unreachable",
-	"standbys", "standbys_current", "standby_lag_ms", "standby_lag_bytes", "handed_over",
+	"standbys", "standbys_current", "standby_lag_ms", "standby_lag_bytes", "handed_over", "replaced",
 }
 
 // choice is a name with a count, such as an entry of a page's menu of groups or topics.

@@ -129,7 +129,7 @@ func (sb *Standbys) stopSite(action actionlog.Entry, setSuccessor func(*sites.Fa
 		return sb.handOver(setSuccessor)
 	}
 	action.Time, action.Result = sb.Clock.Wall(), actionlog.Done
-	action.Details = "a newer site has replaced this one; to serve here again, run: " + sites.ServeAgainCommand
+	action.Details = "a newer site has replaced this one; to stop that site and serve here again, run: " + sites.ServeAgainCommand
 	err := sb.handOver(func(f *sites.Facts) {
 		f.Stop = sites.Stop{By: action.Address, AtMs: uint64(max(action.Time.UnixMilli(), 0))}
 		sb.lastStop = f.Stop

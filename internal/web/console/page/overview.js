@@ -31,7 +31,10 @@ export async function overview(query) {
     taskFindings(answer.task_findings), groupFindings(findings),
     f.standbys && f.standbys_current !== f.standbys && finding("warn", "Standby behind",
       `A standby is ${span(f.standby_lag_ms / 1000)} and ${bytes(f.standby_lag_bytes)} behind. Check its log and its link.`),
-    f.handed_over && finding("bad", "Handed over",
+    f.replaced && finding("bad", "Replaced",
+      "A newer site has replaced this one, which refuses all changes. " +
+      "To stop the newer site, give up its data and serve here again, run leasemq broker move --cancel --force."),
+    f.handed_over && !f.replaced && finding("bad", "Handed over",
       "The broker has handed over to its standby, and refuses all changes. To call the move off, run leasemq broker move --cancel."),
     !f.handed_over && +f.drain_left_ms > 0 && finding("warn", "Draining",
       `The broker is draining and delivers no messages. Deliveries resume in ${span(f.drain_left_ms / 1000)}.`),
