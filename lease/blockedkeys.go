@@ -17,7 +17,8 @@ type BlockedKey struct {
 	Hash    uint64
 	Blocked uint64
 	Leased  uint32
-	// Cause is what blocks the key unless EachBlockingJob finds a job of it.
+	// Cause is what blocks the key unless EachBlockingJob finds a job of it. If a job blocks the key now, and ends before
+	// that scan, the key's next job is then ready.
 	Cause protocol.BlockCause
 	// Next is a job that waits for the key. With protocol.BlockedByReady, it is one that a pop can take.
 	Next KeyJob
@@ -70,15 +71,17 @@ func (t *Table) describeBlocked(k uint32) BlockedKey {
 	if key.Blocked == 0 {
 		return key
 	}
-	switch room, _, _ := t.leaseRoomOfKey(k); {
+	switch room, leasedOrRevoked, _ := t.leaseRoomOfKey(k); {
 	case hasReady:
 		key.Cause = protocol.BlockedByReady
 	case t.LimitOf(row.group, row.hash).Running == 0:
 		key.Cause = protocol.BlockedByPause
 	case room > 0:
 		key.Cause = protocol.BlockedByRate
-	default:
+	case leasedOrRevoked > key.Leased:
 		key.Cause = protocol.BlockedByRevoked
+	default:
+		key.Cause = protocol.BlockedByReady
 	}
 	return key
 }
@@ -108,6 +111,9 @@ func (t *Table) EachBlockingJob(group, from uint32, limit int, visit func(Blocki
 			continue
 		}
 		k := t.keyQueues.At(member.keyQueue).key
+		if t.keys.rows.At(k).hash == NoKey { // it has no limit, and leaseRoomOfKey would walk all queues of the group
+			continue
+		}
 		if room, _, _ := t.leaseRoomOfKey(k); room > 0 {
 			continue
 		}
