@@ -3,9 +3,12 @@ package browsertest
 import (
 	"context"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -161,6 +164,76 @@ func TestNewRowsWaitBehindAButton(t *testing.T) {
 			b.until(`document.querySelectorAll("tbody tr").length === 14 && !document.querySelector(".release, .gone")`)
 			b.until(`document.activeElement.matches(".list")`)
 		})
+	}
+}
+
+// An action on a filtered list adds a parameter to the address.
+func TestRowsOfAFilteredListStayAfterAnAction(t *testing.T) {
+	w := startWork(t)
+	b := openTab(t, w.URL)
+	b.resize(1341, 700)
+	b.show("failed?group=cards&each=1&q=topic:payments")
+	click := b.point("td.actions button")
+	before := b.boxes()
+	reject(w, "declined", "declined")
+	click(1)
+	b.shows("retried 1 message")
+	b.refresh()
+	if after := b.boxes(); after != before {
+		t.Fatalf("the rows have moved from\n%s\nto\n%s", before, after)
+	}
+	b.shows("2 new, 1 gone")
+}
+
+func TestNewColumnsWaitBehindAButton(t *testing.T) {
+	w := startWork(t)
+	b := openTab(t, w.URL)
+	takeJobs(w, "stock", ordered, numberedJobs(1))
+	b.show("")
+	b.point("tbody td")
+	send(w, client.Message{Topic: "stock", OrderKey: "job-0"})
+	session, err := w.Client.Register(t.Context(), "stock", client.RegisterOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := session.Pop(t.Context(), client.PopOptions{Topic: "stock", Max: 1}); err != nil { // finds the job blocked
+		t.Fatal(err)
+	}
+	b.refresh()
+	b.press("#content", "new columns")
+	b.until(`document.querySelector("th[data-title=blocked]")`)
+}
+
+func TestMatchesThatWaitAreShownWithoutAnotherSearch(t *testing.T) {
+	w := startWork(t)
+	var numSearches atomic.Int64
+	proceed := make(chan struct{})
+	pages := http.NewServeMux()
+	pages.Handle("/", &between{console: w.URL})
+	pages.HandleFunc("/api/search", func(out http.ResponseWriter, r *http.Request) {
+		numSearches.Add(1)
+		out.Header().Set("Content-Type", "application/jsonl")
+		const part = `{"rows": [{"id": %q, "topic": "payments", "state": "delayed"}], "topics": [], "gaps": [], "done": %t}` + "\n"
+		fmt.Fprintf(out, part, w.Failed[0], false)
+		out.(http.Flusher).Flush()
+		select {
+		case <-proceed:
+			fmt.Fprintf(out, part, w.Failed[1], true)
+		case <-r.Context().Done():
+		}
+	})
+	web := httptest.NewServer(pages)
+	t.Cleanup(web.Close)
+	b := openTab(t, web.URL)
+	b.open("search?text=x")
+	b.shows(w.Failed[0].String())
+	b.point("tbody td")
+	proceed <- struct{}{}
+	b.until(`!document.getElementById("progress")`)
+	b.press("#content", "1 new")
+	b.until(`!document.querySelector(".release")`)
+	if rows := b.column("message"); len(rows) != 2 || numSearches.Load() != 1 {
+		t.Errorf("after %d searches, the page has the rows %q; want 2 rows of one search", numSearches.Load(), rows)
 	}
 }
 

@@ -64,6 +64,12 @@ let once = false; // the page that is shown does not refresh by itself
 let shownAt; // when the page last got its data; undefined if it shows none
 let shownAddress;
 
+// addressOfRows is the address without the parameter "by". An action adds that to the address of the rows that are shown.
+function addressOfRows() {
+  const [name, query] = place();
+  return address(name, { ...query, by: "" });
+}
+
 const slowMs = 3000; // after this time without an answer, the page is marked as old
 
 // warn says why the page has no current data, and marks what it still shows.
@@ -97,8 +103,8 @@ async function show(fresh) {
     if (number !== showing || hash !== location.hash) return; // another one was asked for meanwhile
     stale.textContent = "";
     if (made.chosen) pin({ ...made.chosen, ...place()[1] });
-    put(made, !fresh && !!shownAt && shownAddress === location.hash);
-    shownAddress = location.hash;
+    put(made, !fresh && !!shownAt && shownAddress === addressOfRows());
+    shownAddress = addressOfRows();
     main.classList.remove("old");
     shownAt = new Date();
     soon = made.soon;
@@ -106,7 +112,7 @@ async function show(fresh) {
     took = performance.now() - began;
   } catch (error) {
     if (number !== showing) return;
-    if (!shownAt || shownAddress !== location.hash) { // the rows and buttons of another address or filter must go
+    if (!shownAt || shownAddress !== addressOfRows()) { // the rows and buttons of another address or filter must go
       put({ title: page.name ?? (error.status === 404 ? "Not found" : "Not available"), filter: (query.q || !fresh && !filter.hidden) && { fields: [], rows: [] } });
       shownAt = undefined;
     }

@@ -46,7 +46,8 @@ const progressOf = (s) => `read ${number(s.read)} of ${messages(s.stored)}, the 
 // search lists the messages that match a text. An ID leads straight to the page of its message.
 export async function search(query) {
   if (document.activeElement !== field) field.value = query.text ?? "";
-  if (current?.at !== location.hash || !(current.changed || current.running)) start(query);
+  const hasShownError = current?.error && !current.changed;
+  if (current?.at !== location.hash || hasShownError) start(query);
   const found = current;
   found.changed = false;
   if (found.error) throw found.error;

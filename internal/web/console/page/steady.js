@@ -105,13 +105,14 @@ function hold({ list, heading, laterTitles }, fresh) {
     updateTimes(row);
   }
   const head = fresh?.querySelector("thead tr");
+  const hasNewColumns = [...head?.cells ?? []].some((th) => !cellLike(th, list.querySelector("thead tr")));
   for (const th of list.querySelectorAll("th")) th.replaceChildren(...(cellLike(th, head) ?? th).childNodes);
 
   const numNew = successors.size - kept.length, numGone = list.querySelectorAll("tr.gone[data-key]").length;
   const changes = [
     numNew && `${number(numNew)}${isCut && !kept.length ? "+" : ""} new`, numGone && `${number(numGone)} gone`,
   ].filter(Boolean);
-  offerRelease(list, changes.join(", ") || (hasMoved ? "new order" : ""));
+  offerRelease(list, changes.join(", ") || (hasNewColumns ? "new columns" : hasMoved ? "new order" : ""));
   list.querySelector(".remarks").replaceChildren(...fresh?.querySelector(".remarks").children ?? []);
   const next = [...content.querySelectorAll("h2, h3")].find((h) => laterTitles.includes(h.textContent));
   if (fresh) fresh.replaceWith(list);
