@@ -68,6 +68,15 @@ func startAPI(
 			}
 			return !own.ask((*broker.Engine).WritesStalled)
 		},
+		WhyStopped: func() (why string) {
+			own.ask(func(e *broker.Engine) bool {
+				if site := e.Site(); site.HasMoved() {
+					why = site.WhyStopped()
+				}
+				return true
+			})
+			return why
+		},
 		DefaultGroup: func(topic, user string) (group string) {
 			own.ask(func(e *broker.Engine) bool {
 				group = e.DefaultGroup(topic, user)

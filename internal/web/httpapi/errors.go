@@ -79,6 +79,9 @@ var clientErrors = []struct {
 // describe returns the response to a request that has failed with err.
 func (x *exchange) describe(err error) apiError {
 	e := x.classify(err)
+	if whyStopped := x.server.opts.WhyStopped; e == errUnavailable && x.login != nil && whyStopped != nil {
+		e.Message = cmp.Or(whyStopped(), e.Message)
+	}
 	p := x.r.URL.EscapedPath() // a request can fail before it has a route
 	isSignal := strings.HasSuffix(path.Dir(p), "/signals") && path.Dir(p) != "/v1/topics/signals"
 	if x.r.Method == http.MethodPost && !strings.HasSuffix(p, "/cancel") && !isSignal {

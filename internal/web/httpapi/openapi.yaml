@@ -898,10 +898,10 @@ components:
           schema: {$ref: "#/components/schemas/Error"}
     Unavailable:
       description: |
-        The request had no effect. The broker is starting, has no leader or cannot read its disk now (`unavailable`), is
-        stopping (`shutting_down`), has no space (`disk_full`), or is in a cluster with nodes that are too old
-        (`unsupported`). A signal is also refused while its job is delayed, or its group does not read the topic yet
-        (`too_early`).
+        The request had no effect. The broker is starting, has no leader, has been replaced by another site or cannot read its
+        disk now (`unavailable`), is stopping (`shutting_down`), has no space (`disk_full`), or is in a cluster with nodes
+        that are too old (`unsupported`). A signal is also refused while its job is delayed, or its group does not read the
+        topic yet (`too_early`).
       headers:
         Retry-After: {$ref: "#/components/headers/RetryAfter"}
       content:

@@ -221,6 +221,18 @@ func TestSendWithoutALeader(t *testing.T) {
 	})
 }
 
+func TestStoppedSiteTellsOnlyItsUsersWhy(t *testing.T) {
+	const why = "a newer site has replaced it"
+	simulate(t, func(t *testing.T, w *world) {
+		w.down.Store(true) // before the first login
+		w.post(jobs+"/messages", "x").want(503, errUnavailable.Message)
+		w.down.Store(false)
+		w.send("x")
+		w.loseLeader()
+		w.post(jobs+"/messages", "x").want(503, `"unavailable"`, why, notStored)
+	}, func(o *Options) { o.WhyStopped = func() string { return why } })
+}
+
 func TestLostAnswerOfASend(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		w.front.Drop(brokertest.ToClients, protocol.OpSend, 1)

@@ -64,6 +64,8 @@ type Options struct {
 	// HasLeader returns false while the broker is starting or cannot flush its log, or its cluster has no leader. It must
 	// not block.
 	HasLeader func() bool
+	// WhyStopped explains why the site refuses all changes, or returns "" if it does not. It may be nil.
+	WhyStopped func() string
 	// Awake is called for each request that changes something. It returns an error if the request may have waited through
 	// a freeze of this node, and otherwise a context that ends after the next freeze. It must not block.
 	Awake func() (context.Context, error)
