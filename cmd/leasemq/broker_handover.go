@@ -41,7 +41,8 @@ complete. If the standby is lost, add --force.
 After a promotion, or on a broker that has not moved, --cancel --force makes this site the current
 one, which all clients accept. Every other site of this data then stops as soon as it hears of that,
 so never run it on a test copy that was restored without --new-identity. Stop the promoted site first,
-because both deliver the same jobs until they reach each other.`,
+because both deliver the same jobs until they reach each other. The command refuses while another
+site serves at an address that this site's data has come from.`,
 		Example: `  leasemq broker move
   leasemq broker move --cancel`,
 		Args: noArguments,
@@ -154,7 +155,7 @@ func (a *app) noteAbsentStandbys(ctx context.Context, c *client.Client) {
 
 func (a *app) cancelMove(ctx context.Context, c *client.Client, r protocol.MoveRequest) error {
 	err := a.askToMove(ctx, c, r)
-	if errors.Is(err, errNothingDone) {
+	if errors.Is(err, errNothingDone) && !r.Force {
 		if stats, _ := a.statsByName(ctx, c); stats["replaced"] != 0 {
 			return fmt.Errorf(`%w. To give up what the new site has stored, see "Return to the old data" in docs/standby.md`, err)
 		}

@@ -6,8 +6,10 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/leasemq/leasemq/bench"
+	"github.com/leasemq/leasemq/internal/admin/backup"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 )
@@ -156,4 +158,47 @@ func TestStoppedSiteSaysWhoStoppedItAndHowItServesAgain(t *testing.T) {
 	b := startBroker(t, dir, "")
 	commandLine(t, b, strings.TrimPrefix(command, "leasemq "))
 	commandLine(t, b, "send --topic orders new")
+}
+
+// After a move there and back, the backups have the address of the site that serves.
+func TestRestoredCopyDoesNotStopTheSiteAtAnEarlierAddress(t *testing.T) {
+	t.Parallel()
+	first := startBroker(t, testdir.New(t), reservedAddr(t))
+	second := failOver(t, first)
+	staleDir, _ := restoreOf(t, second)
+	dir := copyOf(t, second.Addr)
+	noError(t, second.Kill())
+	succeeds(t, "", "standby", "promote", "--data", dir, "--yes")
+	production := startBroker(t, dir, first.Addr)
+	awaitImport(t, dir)
+	twinDir, _ := restoreOf(t, production)
+	stale, twin := startBroker(t, staleDir, ""), startBroker(t, twinDir, "")
+	awaitReplaced(t, stale.Addr)
+
+	advice := "serves at " + production.Addr + ". For a test system"
+	for _, b := range []*bench.Child{stale, twin} {
+		fails(t, exitError, advice, "broker", "move", "--cancel", "--force", "--addr", b.Addr)
+	}
+	dir = copyOf(t, twin.Addr)
+	noError(t, twin.Kill())
+	fails(t, exitError, advice, "standby", "promote", "--data", dir, "--yes")
+	commandLine(t, production, "send --topic orders new")
+	commandLine(t, production, "broker move --cancel --force") // its own address does not count
+
+	noError(t, production.Kill())
+	commandLine(t, stale, "broker move --cancel --force")
+	commandLine(t, stale, "send --topic orders new")
+}
+
+func TestBackupFromBeforeTheFirstStandbyDoesNotOutrankTheCurrentSite(t *testing.T) {
+	t.Parallel()
+	lost := startBroker(t, testdir.New(t), reservedAddr(t))
+	dir, _ := restoreOf(t, lost)
+	current := failOver(t, lost)
+	noError(t, current.Kill(), backup.AwaitEpoch(t.Context(), time.Now()))
+	restored := startBroker(t, dir, lost.Addr)
+	copyOf(t, restored.Addr)
+	current = startBroker(t, current.Dir, "")
+	awaitReplaced(t, restored.Addr)
+	commandLine(t, current, "send --topic orders new")
 }

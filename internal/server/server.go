@@ -135,6 +135,9 @@ func Run(ctx context.Context, f *Config, p Process) error {
 	options := f.EngineOptions(logger)
 	options.Internal.LoginLimit = logins
 	options.Internal.Verify = p.Verify
+	options.Internal.CheckReturn = func(ctx context.Context, site sites.Facts, epoch uint32) error {
+		return standby.CheckReturn(ctx, f.Data, p.Dial, site, epoch)
+	}
 	options.LocalWithoutUsers = !f.admitsAnyone()
 	r := &running{Process: p, started: f, certificates: certificates, http: http}
 	defer p.retireEarlierSites(ctx, f.Data, own, logger)()

@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -18,10 +20,15 @@ import (
 )
 
 // A promoted broker stops every site that it reaches. Until it has served, nothing speaks for its data, so the promotion
-// and the first start both give way to a site that is still in use.
+// and the first start both give way to a site that is still in use. So does a return to old data, which may be a
+// mere copy of that site.
 
 // AnswerWait bounds a question to a site that may be down. It allows for an election.
 const AnswerWait = 3 * time.Second
+
+// earlierDialWait bounds the connection to a site before the source. Its address may drop packets for good, and clients
+// have no broker meanwhile, even in a planned move. It allows for one lost packet, which TCP repeats after a second.
+const earlierDialWait = 1500 * time.Millisecond
 
 // ErrSiteInUse means that a promoted broker would stop a site that is in use.
 var ErrSiteInUse = errors.New("a broker on this copy would stop a site that is in use")
@@ -41,6 +48,50 @@ func (s *Stopped) Site(ctx context.Context) (sites.Facts, error) {
 }
 
 func (c caller) checkSitesUnused(ctx context.Context, f sites.Facts) error {
+	return c.askSites(ctx, f, 0, func(addr string, a protocol.RetireSiteAnswer) error {
+		// The promotion that completes a move gives the source a provisional successor, until a promoted broker tells it.
+		isOnlyClaimed := a.Claim != 0 && a.Successor == a.Site+1
+		switch {
+		case serves(a) && slices.Contains(c.old.Addrs, addr):
+			return fmt.Errorf("%w: the source serves at %s. To take over, stop it first", ErrSiteInUse, addr)
+		case serves(a) && !isOlder(a, f.Number):
+			return fmt.Errorf("%w: %s", ErrSiteInUse, describeRival(addr))
+		case a.Successor > f.Number && !isOnlyClaimed:
+			return fmt.Errorf("%w: the broker at %s says that another site has replaced the source. "+
+				"If that site is lost too, stop that broker first", ErrSiteInUse, addr)
+		}
+		return nil
+	})
+}
+
+// CheckReturn returns an error if the broker on dir would stop a site that is in use by raising its own number. The broker
+// has the facts f, and epoch is its protocol.HelloAnswer.Epoch.
+func CheckReturn(ctx context.Context, dir string, dial Dialer, f sites.Facts, epoch uint32) error {
+	old, _ := readOldSite(dir) // the Retirer reports a damaged file, and does not tell its addresses
+	return caller{dir, dial, old}.askSites(ctx, f, epoch, func(addr string, a protocol.RetireSiteAnswer) error {
+		if serves(a) && !isOlder(a, f.Number) {
+			return errors.New("this broker would stop a site that is in use: " + describeRival(addr))
+		}
+		return nil
+	})
+}
+
+func serves(a protocol.RetireSiteAnswer) bool { return a.Final == 0 && a.Successor == 0 }
+
+// isOlder reports whether the site with the given number has replaced the one that has answered. Such a site may have
+// returned, and must not keep its successors from stopping it.
+func isOlder(a protocol.RetireSiteAnswer, number uint32) bool { return a.Site != 0 && a.Site < number }
+
+func describeRival(addr string) string {
+	return "a broker with the same identity serves at " + addr + ". For a test system, restore the backup again with " +
+		"--new-identity. To replace that site and give up its data, stop it first"
+}
+
+// askSites asks each address that a site with the facts f would tell, and returns the first error that judge finds in an
+// answer. ownEpoch is that of the site's own broker, which is not asked, or 0 if none runs.
+func (c caller) askSites(ctx context.Context, f sites.Facts, ownEpoch uint32,
+	judge func(addr string, a protocol.RetireSiteAnswer) error,
+) error {
 	asking, cancel := context.WithTimeout(ctx, AnswerWait)
 	defer cancel()
 	var all sites.Facts
@@ -49,34 +100,32 @@ func (c caller) checkSitesUnused(ctx context.Context, f sites.Facts) error {
 	errs := make([]error, len(all.Earlier))
 	var calls sync.WaitGroup
 	for i, to := range all.Earlier {
-		calls.Go(func() { errs[i] = c.checkSiteUnused(asking, to, f.Number) })
+		via := c
+		if !slices.Contains(c.old.Addrs, to.Addr) {
+			via.dial = c.dialBriefly
+		}
+		calls.Go(func() {
+			var a protocol.RetireSiteAnswer
+			err := via.call(asking, &to, func(conn siteConn) (err error) {
+				if ownEpoch != 0 && conn.epoch == ownEpoch {
+					return errAbsent
+				}
+				a, err = conn.retire(protocol.RetireSiteRequest{}) // this changes nothing
+				return err
+			})
+			if err == nil || errors.Is(err, errCannotRetire) {
+				errs[i] = judge(to.Addr, a)
+			}
+		})
 	}
 	calls.Wait()
 	return cmp.Or(cmp.Or(errs...), context.Cause(ctx))
 }
 
-// checkSiteUnused checks one address for a copy of the site with the given number.
-func (c caller) checkSiteUnused(ctx context.Context, to protocol.SiteAddress, number uint32) error {
-	var a protocol.RetireSiteAnswer
-	err := c.call(ctx, &to, func(conn siteConn) (err error) {
-		a, err = conn.retire(protocol.RetireSiteRequest{}) // this changes nothing
-		return err
-	})
-	if err != nil && !errors.Is(err, errCannotRetire) {
-		return nil
-	}
-	// The source had replaced an older site already, so one that has returned must not keep this copy from stopping it.
-	isOlder := a.Site != 0 && a.Site < number
-	// The promotion that completes a move gives the source a provisional successor, until a promoted broker tells it.
-	isOnlyClaimed := a.Claim != 0 && a.Successor == a.Site+1
-	switch {
-	case a.Final == 0 && a.Successor == 0 && !isOlder:
-		return fmt.Errorf("%w: the source serves at %s. To take over, stop it first", ErrSiteInUse, to.Addr)
-	case a.Successor > number && !isOnlyClaimed:
-		return fmt.Errorf("%w: the broker at %s says that another site has replaced the source. "+
-			"If that site is lost too, stop that broker first", ErrSiteInUse, to.Addr)
-	}
-	return nil
+func (c caller) dialBriefly(ctx context.Context, addr string) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, earlierDialWait)
+	defer cancel()
+	return c.dial(ctx, addr)
 }
 
 // CheckFirstStart repeats the check of a promotion, if no broker has led on the directory since. If a site is in use, it

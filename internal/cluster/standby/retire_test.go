@@ -289,3 +289,21 @@ func TestFirstStartGivesWayToTheSiteThatHasReplacedItsSource(t *testing.T) {
 		}
 	})
 }
+
+func TestLostSiteThatDropsPacketsDelaysAPromotionOnlyBriefly(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		r := newStandby(newSite(t))
+		r.stop()
+		dial := func(ctx context.Context, addr string) (net.Conn, error) {
+			if addr == "lost" {
+				<-ctx.Done()
+			}
+			return refuseDial(ctx, addr)
+		}
+		began, f := time.Now(), sites.Facts{Earlier: []protocol.SiteAddress{{Addr: "lost"}}}
+		must(t, caller{r.dir, dial, ofSource.Source}.checkSitesUnused(t.Context(), f))
+		if took := time.Since(began); took != earlierDialWait {
+			t.Errorf("the check took %v of simulated time, want %v", took, earlierDialWait)
+		}
+	})
+}

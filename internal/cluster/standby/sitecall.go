@@ -46,6 +46,7 @@ type siteConn struct {
 	net.Conn
 	key     sites.Prover
 	version uint8
+	epoch   uint32
 }
 
 // call passes a connection to the site of a data directory to talk. It uses no client, because that would log in.
@@ -77,7 +78,7 @@ func (via Route) call(ctx context.Context, dir, addr string, talk func(siteConn)
 	if greeted && hello.BrokerID != sites.Identity(key) {
 		return errForeign
 	} else if greeted {
-		err = talk(siteConn{c, key, hello.Version})
+		err = talk(siteConn{c, key, hello.Version, hello.Epoch})
 	}
 	refusal, _ := errors.AsType[*protocol.RequestError](err)
 	switch {

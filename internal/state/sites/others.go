@@ -44,7 +44,8 @@ func (f *Facts) WhyStopped() string {
 		who = fmt.Sprintf(" since %s stopped it at %s,", f.Stop.By, protocol.TextOfMoment(f.Stop.AtMs))
 	}
 	return "this site accepts no changes" + who + " because a newer site has replaced it. " +
-		"To stop the newer site, give up its data and serve here again, run '" + ServeAgainCommand + "'"
+		"To stop the newer site, give up its data and serve here again, run '" + ServeAgainCommand + "'. " +
+		"For a test system, restore the backup with --new-identity instead"
 }
 
 // ApplyOthers sets the facts that an OTHER_SITES record stores.

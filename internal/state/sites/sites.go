@@ -21,6 +21,10 @@ import (
 // MaxStandbys bounds the number of standbys that a site remembers.
 const MaxStandbys = 16
 
+// FirstNumber is the number of a site that has replaced no other. It is the lowest one, because a backup from before the
+// first standby must not outrank the later sites when it gets a standby again.
+const FirstNumber = 1
+
 // Grace is added to the timeout of the sessions that a promoted broker inherits, and of all sessions when a move is
 // called off. Their workers need that time to find the site.
 const Grace = 15 * time.Second

@@ -8,6 +8,7 @@ import (
 
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/internal/state"
+	"github.com/leasemq/leasemq/internal/state/sites"
 	"github.com/leasemq/leasemq/internal/storage/quorum"
 	"github.com/leasemq/leasemq/internal/system/loginlimit"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -33,6 +34,9 @@ type Options struct {
 	Members func() protocol.ListMembersAnswer
 	// ChangeCluster, if set, serves CHANGE_CLUSTER. A worker calls it, and it must return soon after ctx has ended.
 	ChangeCluster func(ctx context.Context, r protocol.ChangeClusterRequest) error
+	// CheckReturn, if set, may refuse a MOVE that would raise the number of the site. It gets the site's facts and the
+	// engine's epoch. A worker calls it, and it must return soon after ctx has ended.
+	CheckReturn func(ctx context.Context, f sites.Facts, epoch uint32) error
 
 	// The remaining fields are for tests.
 

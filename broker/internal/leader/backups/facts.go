@@ -121,9 +121,7 @@ func (sb *Standbys) remember(r *protocol.FollowLogRequest) {
 	}
 	var site uint32
 	err := sb.storeFacts(func(f *sites.Facts) {
-		if f.Number == 0 {
-			f.Number = sb.State.Epoch
-		}
+		f.Number = max(f.Number, sites.FirstNumber)
 		site = f.Number
 	})
 	if err == nil {

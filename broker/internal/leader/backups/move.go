@@ -121,6 +121,9 @@ func (sb *Standbys) storeAndEnforce(change func(*sites.Facts)) error {
 func (sb *Standbys) callOff(force bool) error {
 	switch {
 	case force:
+		if err := sb.checkReturn(); err != nil {
+			return err
+		}
 	case sb.replaced.Load():
 		return errReplaced
 	case !sb.HandedOver.Load():
@@ -135,8 +138,7 @@ func (sb *Standbys) callOff(force bool) error {
 		}
 	}
 	err := sb.storeAndEnforce(func(f *sites.Facts) {
-		// A site that only gives up a planned move keeps its number, so it still yields if the standby was promoted.
-		if force && (f.Final == 0 || f.Successor != 0) {
+		if force && !isOnlyMoved(f) {
 			f.Renumber(uint32(journal.EpochAt(sb.Clock.Wall())) + epochLead)
 		}
 		f.Resume(sb.Lease.Now())
@@ -145,6 +147,27 @@ func (sb *Standbys) callOff(force bool) error {
 		return err
 	}
 	sb.Logger.Warn("the move is called off, and the broker accepts changes again", "forced", force)
+	return nil
+}
+
+// isOnlyMoved reports whether a site is in a planned move, and knows of no promotion. It keeps its number when it gives the
+// move up, so it still yields if the standby was promoted.
+func isOnlyMoved(f *sites.Facts) bool { return f.Final != 0 && f.Successor == 0 }
+
+// checkReturn returns a refusal if a higher number would stop a site that is in use. It takes the lock.
+func (sb *Standbys) checkReturn() error {
+	var f sites.Facts
+	var epoch uint32
+	sb.Hold(func(*journal.Tx) { f, epoch = sb.State.Site(), sb.State.Epoch })
+	if sb.Options.CheckReturn == nil || isOnlyMoved(&f) {
+		return nil
+	}
+	switch err := sb.Options.CheckReturn(sb.Ctx, f, epoch); {
+	case sb.Ctx.Err() != nil:
+		return node.ErrStopping
+	case err != nil:
+		return request.Refusal(protocol.Invalid, 0, err.Error())
+	}
 	return nil
 }
 

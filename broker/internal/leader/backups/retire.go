@@ -108,7 +108,7 @@ func (sb *Standbys) yieldTo(number uint32, action actionlog.Entry) error {
 		return nil
 	}
 	return sb.stopSite(action, func(f *sites.Facts) {
-		f.Number = max(f.Number, 1) // clients accept a site without a number
+		f.Number = max(f.Number, sites.FirstNumber) // clients accept a site without a number
 		f.Successor = number
 	})
 }
