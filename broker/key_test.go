@@ -498,3 +498,29 @@ func TestBlockedKeysNameWhatBlocksThem(t *testing.T) {
 		}
 	}
 }
+
+func TestBlockedKeysHideTopicsThatTheUserMayNotRead(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, nil)
+	r.dialled().addUser("root")
+	root := r.as("root")
+	root.addUser("u", "look topic:public", "manage group:g")
+	root.ok(protocol.OpCreateGroup, 0, &protocol.GroupRequest{Name: "g", Rules: orderedSlowRetries}, nil)
+	s := root.register("g", "a").Session
+	for topic, text := range map[string]string{"public": "public", "hidden": "secret"} {
+		job := codec.Message{Tag: text, OrderKey: text}
+		root.send(topic, job)
+		root.send(topic, job)
+		r.commit()
+		root.failOnce(s, topic, text)
+		root.pop(popRequest(s, topic, 1)) // finds the second job blocked
+	}
+	u := r.as("u")
+	for key, wantRows := range map[string]int{"": 2, "public": 1, "secret": 0} {
+		var a protocol.ListBlockedKeysAnswer
+		u.ok(protocol.OpListBlockedKeys, 0, &protocol.ListBlockedKeysRequest{Max: 10, Group: "g", Key: key}, &a)
+		if len(a.Rows) != wantRows || strings.Contains(fmt.Sprint(a.Rows), "secret") {
+			t.Errorf("the key %q has the rows %+v, want %d without the hidden topic's texts", key, a.Rows, wantRows)
+		}
+	}
+}
