@@ -41,15 +41,15 @@ func (ad *admin) storeShards(next *state.Shards) {
 	ad.Later(ad.schedules.Loop.Kick)
 }
 
-// storeShardsIfKeysCanMove takes the lock. Only one call may run at a time, because the sender has one OnStored.
+// storeShardsIfKeysCanMove takes the lock. Only one call may run at a time, because the sender has one watcher.
 func (ad *admin) storeShardsIfKeysCanMove(client request.Client, next *state.Shards, need journal.Need, isDryRun bool) error {
 	var check *keymove.Check
 	var old *state.Shards
 	ad.Hold(func(*journal.Tx) {
 		check, old = keymove.New(ad.Node, client, next), ad.State.Shards()
-		ad.sender.OnStored = check.NoteSend
+		ad.sender.Watch(check.NoteSend)
 	})
-	defer ad.Hold(func(*journal.Tx) { ad.sender.OnStored = nil })
+	defer ad.Hold(func(*journal.Tx) { ad.sender.Watch(nil) })
 	if err := check.Run(); err != nil {
 		return err
 	}
