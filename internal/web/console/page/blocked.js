@@ -23,6 +23,9 @@ function jobOf(group, k) {
   return causes[k.state] ?? [k.id ? messageLink(k.id) : "a job that cannot be read", el("div", {}, taskLink(group, k.tag))];
 }
 
+// The broker sends the same text for all keys that the user may not see, so their blocking jobs tell those rows apart.
+const keyOf = (k) => (k.key === "(hidden)" ? k.id : k.key);
+
 // blocked lists the order keys for which jobs of a group wait, and the job that blocks each.
 export async function blocked(query) {
   const { group, choices, list } = await ask("blocked", query);
@@ -38,7 +41,7 @@ export async function blocked(query) {
   return {
     title: `Blocked jobs of ${group}`, filter: list, choice: chooser("group", choices, group), chosen: { group },
     top: note("Jobs that wait for an earlier job of their order key, or for the key's limit."),
-    content: table(columns, list, query.q ? "no key matches" : "no job is blocked", { keyOf: (k) => k.key }),
+    content: table(columns, list, query.q ? "no key matches" : "no job is blocked", { keyOf }),
   };
 }
 

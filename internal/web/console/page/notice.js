@@ -4,6 +4,9 @@ import { keepInPlace } from "./steady.js";
 
 const notice = document.getElementById("notice");
 
+// The button for new rows sticks below the notice, which can take several lines.
+new ResizeObserver(() => document.body.style.setProperty("--notice-height", `${notice.offsetHeight}px`)).observe(notice);
+
 export function say(text, bad = false) {
   keepInPlace(() => notice.replaceChildren(...[text].flat())); // a long text takes several lines
   notice.className = bad ? "bad" : "";
