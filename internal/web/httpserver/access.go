@@ -80,10 +80,12 @@ func (a *access) metrics(next http.Handler) http.Handler {
 // maySeeReasons reports whether the client may learn why the broker is in its state.
 func (a *access) maySeeReasons(r *http.Request) bool { return a.anywhere || !webport.IsRemote(r) }
 
-// checkHost refuses requests for a foreign host name; see webport.AllowsHost.
+// checkHost refuses requests for a foreign host name; see webport.AllowsHost. A health check may name no host, as those
+// of HAProxy do by default. It then counts as remote.
 func checkHost(addr net.Addr, next http.Handler, proxied ...string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !webport.AllowsHost(addr, r.Host, proxied) {
+		isBareCheck := r.Host == "" && (r.URL.Path == "/healthz" || r.URL.Path == "/readyz")
+		if !isBareCheck && !webport.AllowsHost(addr, r.Host, proxied) {
 			writeText(w, http.StatusForbidden, webport.WrongHost)
 			return
 		}

@@ -147,3 +147,18 @@ func TestMetricsToken(t *testing.T) {
 		}
 	}
 }
+
+// The health checks of HAProxy name no host by default. A browser always names one.
+func TestHealthChecksNeedNoHost(t *testing.T) {
+	yes := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusOK) })
+	for path, want := range map[string]int{"/healthz": 200, "/readyz?exclude=disk": 200, "/metrics": 403, "/": 403} {
+		for host, want := range map[string]int{"": want, "a.example": 403} {
+			r, w := httptest.NewRequest("GET", path, nil), httptest.NewRecorder()
+			r.Host = host
+			checkHost(&net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)}, yes).ServeHTTP(w, r)
+			if w.Code != want {
+				t.Errorf("%s for host %q: %d, not %d", path, host, w.Code, want)
+			}
+		}
+	}
+}
