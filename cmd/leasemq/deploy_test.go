@@ -202,13 +202,15 @@ func TestSystemdRestartsACrashButNotAConfigurationError(t *testing.T) {
 // kubernetesSpec has the fields of a StatefulSet, a Service and a PodDisruptionBudget that a cluster depends on.
 type kubernetesSpec struct {
 	Replicas       int
-	ServiceName    string                `yaml:"serviceName"`
-	Policy         string                `yaml:"podManagementPolicy"`
-	ClusterIP      string                `yaml:"clusterIP"`
-	NotReady       bool                  `yaml:"publishNotReadyAddresses"`
-	MaxUnavailable int                   `yaml:"maxUnavailable"`
-	UpdateStrategy struct{ Type string } `yaml:"updateStrategy"`
-	Template       struct {
+	ServiceName    string `yaml:"serviceName"`
+	Policy         string `yaml:"podManagementPolicy"`
+	ClusterIP      string `yaml:"clusterIP"`
+	NotReady       bool   `yaml:"publishNotReadyAddresses"`
+	MaxUnavailable int    `yaml:"maxUnavailable"`
+	UpdateStrategy struct {
+		RollingUpdate struct{ Partition int } `yaml:"rollingUpdate"`
+	} `yaml:"updateStrategy"`
+	Template struct {
 		Spec struct {
 			Containers []struct {
 				Env []struct{ Name, Value string }
@@ -239,8 +241,8 @@ func TestKubernetesCluster(t *testing.T) {
 		t.Errorf("%d of %d nodes may be disrupted", n, set.Replicas)
 	}
 	// With the policy Parallel, a RollingUpdate deletes a pod while another one is down, whatever the budget says.
-	if set.UpdateStrategy.Type != "OnDelete" {
-		t.Errorf("the update strategy is %q, which can stop a majority", set.UpdateStrategy.Type)
+	if partition := set.UpdateStrategy.RollingUpdate.Partition; partition != set.Replicas {
+		t.Errorf("with the partition %d, an update restarts pods by itself, and can stop a majority", partition)
 	}
 	env := map[string]string{}
 	for _, v := range set.Template.Spec.Containers[0].Env {
