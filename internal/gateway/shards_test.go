@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -166,5 +167,29 @@ func TestTransactionsAndRecallsFindTheirShard(t *testing.T) {
 		if slices.Sort(got["b"]); len(got) != 1 || !slices.Equal(got["b"], []string{"checked", "committed"}) {
 			w.Errorf("the messages by shard: %q", got)
 		}
+	})
+}
+
+func TestClassicSendsForAShardThatIsDownDoNotHoldUpTheOthers(t *testing.T) {
+	inShardedWorld(t, func(w *world, shards shardedWorld) {
+		queueOf := map[string]int{}
+		for queue := range 12 {
+			key := fmt.Sprintf("rocketmq-routed-queue-%d@%s", queue, testTopic)
+			queueOf[shardNames[protocol.ShardOfKey(shardNames, key)]] = queue
+		}
+		c := shards.startGateway("a").classicClient()
+		w.wantSuccess(c.trySend("before", "", "queueId", queueOf["b"]))
+		shards["b"].stopBroker()
+		var responses []<-chan *remoting.Frame
+		for range 12 {
+			responses = append(responses, c.beginSend(strings.Repeat("x", 1<<20), "", "queueId", queueOf["b"]))
+		}
+		w.wantSuccess(c.await(c.beginSend("meanwhile", "", "queueId", queueOf["a"]), 10*time.Second))
+		if last := c.await(responses[11], time.Second); !strings.Contains(last.Remark, "too many sends are waiting") {
+			w.Errorf("the last send for the shard that is down: %d %q", last.Code, last.Remark)
+		}
+		shards["b"].startBroker()
+		w.wantSuccess(c.await(responses[0], time.Minute))
+		w.wantSuccess(c.trySend(strings.Repeat("x", 1<<20), "", "queueId", queueOf["b"]))
 	})
 }

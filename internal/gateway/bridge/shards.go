@@ -12,7 +12,7 @@ import (
 // With Options.Shards, the client's router picks the shard of each message. Consumers still read the broker at
 // Options.Addr. The id of a transaction or of a recall names the shard of its message, so that any gateway can find it.
 
-// Sender is a *client.Producer or a *client.ShardedProducer.
+// Sender is a *client.Producer or a *router.
 type Sender interface {
 	SendBatch(ctx context.Context, topic string, messages []*client.Message) ([]client.SendResult, error)
 	SendAsync(ctx context.Context, m *client.Message, done func(client.SendResult, error)) error
@@ -59,9 +59,7 @@ func (c *Connection) routeOver(ctx context.Context, list string, o client.Option
 	if err != nil {
 		return err
 	}
-	router := shards.Producer(sending)
-	clienthook.Of(router).CompressOnlySmallBodies() // as Upstream.Connect explains
-	c.Sender = router
+	c.Sender = newRouter(shards, sending)
 	for _, name := range shards.Names() {
 		shard := shards.Client(name)
 		c.shards = append(c.shards, &Connection{Client: shard, producer: shard.Producer(sending), shard: name})
