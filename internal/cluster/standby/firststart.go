@@ -107,7 +107,7 @@ func (c caller) askSites(ctx context.Context, f sites.Facts, ownEpoch uint32,
 		calls.Go(func() {
 			var a protocol.RetireSiteAnswer
 			err := via.call(asking, &to, func(conn siteConn) (err error) {
-				if ownEpoch != 0 && conn.epoch == ownEpoch {
+				if ownEpoch != 0 && conn.epoch == ownEpoch && conn.site == f.Number {
 					return errAbsent
 				}
 				a, err = conn.retire(protocol.RetireSiteRequest{}) // this changes nothing

@@ -307,3 +307,16 @@ func TestLostSiteThatDropsPacketsDelaysAPromotionOnlyBriefly(t *testing.T) {
 		}
 	})
 }
+
+// Two brokers that start in the same second have the same epoch.
+func TestReturnGivesWayToANewerSiteWithTheSameEpoch(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		s := promotedSite(t, ofSource)
+		own := s.engine.Site()
+		must(t, CheckReturn(t.Context(), s.options.Dir, s.dialRaw, own, s.engine.Epoch()))
+		older := sites.Facts{Number: own.Number - 1}
+		if CheckReturn(t.Context(), s.options.Dir, s.dialRaw, older, s.engine.Epoch()) == nil {
+			t.Error("an older site has taken the newer one for itself")
+		}
+	})
+}

@@ -47,6 +47,7 @@ type siteConn struct {
 	key     sites.Prover
 	version uint8
 	epoch   uint32
+	site    uint32
 }
 
 // call passes a connection to the site of a data directory to talk. It uses no client, because that would log in.
@@ -71,14 +72,14 @@ func (via Route) call(ctx context.Context, dir, addr string, talk func(siteConn)
 	}
 	var hello protocol.HelloAnswer
 	err = exchange(c, protocol.OpHello, &protocol.HelloRequest{
-		MinVersion: protocol.Version, MaxVersion: compareSitesVersion, Features: protocol.FeatureLogin,
-		ClientInfo: "promoted standby",
+		MinVersion: protocol.Version, MaxVersion: compareSitesVersion,
+		Features: protocol.FeatureLogin | protocol.FeatureSites, ClientInfo: "promoted standby",
 	}, &hello)
 	greeted := err == nil
 	if greeted && hello.BrokerID != sites.Identity(key) {
 		return errForeign
 	} else if greeted {
-		err = talk(siteConn{c, key, hello.Version, hello.Epoch})
+		err = talk(siteConn{c, key, hello.Version, hello.Epoch, hello.Site})
 	}
 	refusal, _ := errors.AsType[*protocol.RequestError](err)
 	switch {
