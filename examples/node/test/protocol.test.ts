@@ -39,8 +39,10 @@ describe("the worker's protocol", () => {
     const body = "€\u2028\r\n".repeat(200_000);
     const job = await send("describe", body, { key: "k", order_key: "tenant ä", property: "a=b" });
     const { id, key, orderKey, properties, attempt, token, body: length } = await json(job);
+    const { "leasemq-generated-key": generatedKey, ...ownProperties } = properties;
+    assert.ok(generatedKey);
     assert.deepEqual(
-      [id, key, orderKey, properties, attempt, token, length],
+      [id, key, orderKey, ownProperties, attempt, token, length],
       [job.id, "k", "tenant ä", { a: "b" }, 1, "bigint", body.length],
     );
   });
