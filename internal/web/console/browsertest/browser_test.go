@@ -151,6 +151,7 @@ func call[P, R any](b *tab, command cdp.Command[P, R], params P) R {
 func (b *tab) resize(width, height int64) {
 	b.t.Helper()
 	b.run(chromedp.EmulateViewport(width, height))
+	b.do(`dispatchEvent(new Event("resize"))`) // the browser sends its own event only with the next frame
 }
 
 // eval gives the value of an expression in the page.

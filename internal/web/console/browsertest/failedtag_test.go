@@ -18,9 +18,9 @@ func TestFailedJobsAreShownAndSelectedByTag(t *testing.T) {
 			for _, row := range w.Rows(x.list, url.Values{"group": {x.group}, "q": {filter}}) {
 				got = append(got, row["tag"].(string))
 			}
-			return got
+			return slices.Sorted(slices.Values(got)) // the list has the newest first, and jobs can fail in the same millisecond
 		}
-		if got := listed(""); !slices.Equal(got, tags) {
+		if got := listed(""); !slices.Equal(got, slices.Sorted(slices.Values(tags))) {
 			t.Errorf("%s has the tags %q, want %q", x.list, got, tags)
 		}
 		if got := listed("tag:mail"); !slices.Equal(got, []string{"mail", "mail"}) {
