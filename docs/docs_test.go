@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/leasemq/leasemq"
 )
 
 var (
@@ -116,17 +118,57 @@ func TestIndexesListEveryPage(t *testing.T) {
 	}
 }
 
+// releases returns the versions in the table of formats, such as "0.11".
+func releases(t *testing.T) []string {
+	t.Helper()
+	var versions []string
+	formats := section(t, read(t, "docs/reference/versions.md"), "## Formats")
+	for _, row := range regexp.MustCompile(`(?m)^\| (\d+\.\d+) \|`).FindAllStringSubmatch(formats, -1) {
+		versions = append(versions, row[1])
+	}
+	if len(versions) == 0 {
+		t.Fatal("found no releases in docs/reference/versions.md")
+	}
+	return versions
+}
+
 func TestChangelogDescribesEveryRelease(t *testing.T) {
 	t.Parallel()
 	changelog := read(t, "CHANGELOG.md")
-	formats := section(t, read(t, "docs/reference/versions.md"), "## Formats")
-	releases := regexp.MustCompile(`(?m)^\| (\d+\.\d+) \|`).FindAllStringSubmatch(formats, -1)
-	if len(releases) == 0 {
-		t.Fatal("found no releases in docs/reference/versions.md")
+	for _, release := range releases(t) {
+		if !strings.Contains(changelog, "\n## "+release+"\n") {
+			t.Errorf("CHANGELOG.md has no heading for the release %s", release)
+		}
 	}
-	for _, release := range releases {
-		if !strings.Contains(changelog, "\n## "+release[1]+"\n") {
-			t.Errorf("CHANGELOG.md has no heading for the release %s", release[1])
+}
+
+// The manual describes one version. An example may name that version in full, as the tag of an image does.
+func TestOnlyPagesOnVersionsNameARelease(t *testing.T) {
+	t.Parallel()
+	exempt := []string{
+		"docs/reference/versions.md", "docs/reference/file-formats.md",
+		"docs/benchmarks.md", // it names the version that was measured
+	}
+	// A quantity matches with its context, as in "0.7 s", "0.5 to 3 ms" and "sleep(0.3)".
+	number := regexp.MustCompile(`(\w\()?(\d+\.\d+)[\d.]*(%|\s*(?:s|ms|µs|seconds|MiB|MB|to \d+)\b)?`)
+	known := releases(t)
+	pages, err := filepath.Glob("docs/*.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	nested, err := filepath.Glob("docs/*/*.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, page := range slices.Concat(pages, nested, []string{"README.md"}) {
+		if slices.Contains(exempt, filepath.ToSlash(page)) {
+			continue
+		}
+		for _, match := range number.FindAllStringSubmatch(read(t, page), -1) {
+			text, minor, isQuantity := match[0], match[2], match[1] != "" || match[3] != ""
+			if !isQuantity && text != leasemq.Version() && slices.Contains(known, minor) {
+				t.Errorf("%s names the release %s; move that text to docs/reference/versions.md", page, text)
+			}
 		}
 	}
 }
