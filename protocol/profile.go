@@ -18,6 +18,8 @@ const WorkerProfile = "jobs"
 // Profiles lists all profiles. The broker does not know them; the client converts a profile to rules.
 var Profiles = []Profile{
 	{
+		// A job whose lease expires five times probably hangs, and one that loses three sessions while it runs alone
+		// probably crashes its workers. MaxTotalMs ends a job that would never finish.
 		Name: WorkerProfile, Meaning: "jobs that take seconds to hours",
 		Rules: GroupRules{
 			MaxRenewals: UnlimitedRenewals, MaxTotalMs: 24 * 60 * 60 * 1000,
@@ -27,6 +29,7 @@ var Profiles = []Profile{
 		},
 	},
 	{
+		// A handler that runs for minutes is a bug in such a group, so StalledMs and MaxTotalMs detect it early.
 		Name: "events", Meaning: "large numbers of jobs that take milliseconds to seconds",
 		Rules: GroupRules{
 			InvisibleMs: 30_000, MaxTotalMs: 10 * 60 * 1000,

@@ -9,16 +9,14 @@ import (
 
 const groupRulesPage = "../docs/reference/group-rules.md"
 
-// The tables of the page match Rules, Profiles and Heartbeats, and the page says what each profile is for.
+// The tables of the page match Rules and Profiles, and the page says what each profile is for.
 func TestGroupRulesPage(t *testing.T) {
 	b, err := os.ReadFile(groupRulesPage)
 	if err != nil {
 		t.Fatal(err)
 	}
 	want := string(b)
-	for title, table := range map[string]string{
-		"Rules": flagTable(), "Profiles": presetTable(Profiles), "Heartbeat presets": presetTable(Heartbeats),
-	} {
+	for title, table := range map[string]string{"Rules": flagTable(), "Profiles": presetTable(Profiles)} {
 		heading := "\n## " + title + "\n"
 		before, section, _ := strings.Cut(want, heading)
 		intro, old, _ := strings.Cut(section, "\n| flag |")
@@ -38,6 +36,19 @@ func TestGroupRulesPage(t *testing.T) {
 	for _, p := range Profiles {
 		if purpose := "**`" + p.Name + "`** is for " + p.Meaning; !strings.Contains(want, purpose) {
 			t.Errorf("%s does not say %q", groupRulesPage, purpose)
+		}
+	}
+}
+
+func TestHandOverPageListsTheHeartbeatPresets(t *testing.T) {
+	page, err := os.ReadFile("../docs/hand-over.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, p := range Heartbeats {
+		row := fmt.Sprintf("\n| `%s` | %d s | %d s |", p.Name, p.Rules.HeartbeatMs/1000, p.Rules.SessionTimeoutMs/1000)
+		if !strings.Contains(string(page), row) {
+			t.Errorf("docs/hand-over.md has no row that begins with %q", row)
 		}
 	}
 }
