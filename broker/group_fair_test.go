@@ -419,3 +419,10 @@ func TestOnlyNewClientsSeeTheRuleFair(t *testing.T) {
 		}
 	}
 }
+
+// One pop sorts this backlog in several records, which together exceed the bytes that are reserved for the pop.
+func TestPopThatSortsALargeBacklogReservesRoomForEachRecord(t *testing.T) {
+	f := newFairRig(t, protocol.GroupRules{}, func(o *Options) { o.SegmentBytes, o.RingBytes = 16<<20, 16<<20 })
+	f.sendOf(10_000, func(i int) string { return fmt.Sprint("tenant-", i%2) })
+	f.wantLeases(2, 2, map[string]int{"tenant-0": 1, "tenant-1": 1})
+}

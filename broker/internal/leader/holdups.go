@@ -29,7 +29,7 @@ func (ld *Leader) AddFacts(facts *holdup.Subscription, slot uint32, nowMs int64)
 // Many kinds of record make room under those limits, so Serve checks them instead of each writer.
 func (pl *planner) wakeEnded(nowMs int64) {
 	pl.reviewReservations(nowMs)
-	pl.prefetches.wakeRestricted(nowMs)
+	pl.prefetches.EndRestrictions(nowMs, pl.waiting.Wake)
 	if pl.waiting.AnyParked(holdup.BlockedLimit) && pl.State.Leases.Parked() <= pl.Limits.Parked-max(1, pl.Limits.Parked/64) {
 		pl.waiting.End(holdup.BlockedLimit)
 	}
