@@ -3,6 +3,7 @@ package docs
 import (
 	"log"
 	"os"
+	"path/filepath"
 	"testing"
 )
 
@@ -16,7 +17,13 @@ func TestMain(m *testing.M) {
 
 func read(t *testing.T, path string) string {
 	t.Helper()
-	b, err := os.ReadFile(path)
+	// The go command does not see the Chdir in TestMain. With a relative path, it would reuse a cached result after
+	// the file has changed.
+	absolute, err := filepath.Abs(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b, err := os.ReadFile(absolute)
 	if err != nil {
 		t.Fatal(err)
 	}
