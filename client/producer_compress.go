@@ -18,7 +18,7 @@ const (
 	CompressNone
 )
 
-// On a small body, zstd takes several times as long as the rest of its send, and Snappy takes a tenth of that.
+// On a small body, zstd takes several times as long as the rest of its send, and five times as long as Snappy.
 const (
 	// minSmallBytes is the size up to which a body has too few repetitions to be worth trying.
 	minSmallBytes = 512
