@@ -12,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/admin/inspect"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -69,8 +68,7 @@ func TestMixedDirectory(t *testing.T) {
 	wantAllRecordsOf(t, dir, 11)
 	wantAllRecordsOf(t, dir, 12)
 	wantAllOfVersion14(t, dir)
-	wantAllRecordsOf(t, dir, 15)
-	wantRows(t, dir, codec.RowSources, codec.RowKeyRate, codec.RowOtherSites)
+	wantAllOfVersion15(t, dir)
 	wantChangedRecordsOfVersion10(t, dir)
 	wantRowsOfVersion9(t, dir)
 	if *newArchive != "" {

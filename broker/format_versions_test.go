@@ -526,3 +526,26 @@ func (c *conn) describeSteps(name string, offset uint64) string {
 	}
 	return strings.Join(rows, ",")
 }
+
+// wantAllOfVersion15 fails if a directory lacks a record type or a row that format version 15 has added.
+func wantAllOfVersion15(t *testing.T, dir string) {
+	wantAllRecordsOf(t, dir, 15)
+	wantRows(t, dir, codec.RowSources, codec.RowKeyRate, codec.RowOtherSites)
+}
+
+func TestMixedDirectoryOfVersion15(t *testing.T) {
+	t.Parallel()
+	const archive = "version15.tar.gz"
+	dir := testdir.New(t)
+	unpack(t, archive, dir)
+	wantAllOfVersion15(t, dir)
+	checkMixed(t, archive, 15)
+
+	r := newRig(t, func(o *Options) { mixedOptions(o); o.Dir = dir })
+	for _, prefix := range []string{"old-", "new-"} {
+		if g, _ := r.e.node.State.Sessions.GroupNamed(prefix + "quotas"); g.Rules.KeyRatePerMs != minuteMs {
+			t.Errorf("the group %squotas has the rules %+v", prefix, g.Rules)
+		}
+		r.as("root").ok(protocol.OpForgetSite, 0, &protocol.ForgetSiteRequest{Addr: prefix + "main:7651"}, nil) // refuses an unknown address
+	}
+}

@@ -46,6 +46,7 @@ func TestWriteArchive(t *testing.T) {
 		s.writeVersion12("old-")
 		s.writeVersion13("old-")
 		s.writeVersion14("old-")
+		s.writeVersion15("old-")
 		for _, size := range []int{70, 1} { // the second batch declares that the first was answered
 			_, err := s.producer.SendBatch(s.ctx, "old-done", slices.Repeat([]*client.Message{{}}, size))
 			must(t, err)
@@ -64,6 +65,7 @@ func TestWriteArchive(t *testing.T) {
 		s.writeVersion12("new-")
 		s.writeVersion13("new-")
 		s.writeVersion14("new-")
+		s.writeVersion15("new-")
 		_, err := s.producer.Send(s.ctx, &client.Message{Topic: topic, Body: []byte("delayed"), Delay: time.Minute})
 		must(t, err)
 		s.sendAlone(1, 100)

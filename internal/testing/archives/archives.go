@@ -55,6 +55,7 @@ var Single = []Archive{
 	{"version13.tar.gz", 13, christmas.Add(10 * time.Minute), "root"},
 	{"version13-jobs.tar.gz", 13, time.Date(2027, 1, 5, 6, 31, 0, 0, time.UTC), Password},
 	{"version14.tar.gz", 14, christmas.Add(10 * time.Minute), "root"},
+	{"version15.tar.gz", 15, christmas.Add(10 * time.Minute), "root"},
 }
 
 // Clusters lists the archives of clusters.
@@ -68,6 +69,7 @@ var Clusters = []Archive{
 	{"version13.zip", 13, bubbleStart.Add(time.Minute), Password},
 	{"version13-jobs.zip", 13, christmas, Password},
 	{"version14.zip", 14, bubbleStart.Add(time.Minute), Password},
+	{"version15.zip", 15, bubbleStart.Add(time.Minute), Password},
 }
 
 // Each runs a parallel subtest for each archive of a list, with the archive's directories. It fails if the list omits an
