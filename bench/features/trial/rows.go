@@ -51,6 +51,8 @@ var features = map[string]feature{
 	"rated":            {group: client.GroupOptions{MaxRate: unreachedRate}},
 	"plain-10ms":       {action: sleepEvenly},
 	"fair-10ms":        {group: client.GroupOptions{Fair: true}, numKeys: 100, action: sleepEvenly},
+	"fair-pair":        {group: client.GroupOptions{Fair: true}, numKeys: 2},
+	"fair-pair-10ms":   {group: client.GroupOptions{Fair: true}, numKeys: 2, action: sleepEvenly},
 	"rated-10ms":       {group: client.GroupOptions{MaxRate: unreachedRate}, action: sleepEvenly},
 	"three-per-key":    {group: client.GroupOptions{MaxPerKey: 3}, numKeys: 100},
 	"order-keys":       {numKeys: 10_000},
@@ -91,6 +93,7 @@ var paths = []path{
 	{"", "go", workInGo, "", []sized{
 		{"plain", 100_000}, {"ordered", 20_000}, {"ordered-one-key", 500}, {"fair", 10_000}, {"three-per-key", 10_000},
 		{"rated", 10_000}, {"plain-10ms", 800}, {"fair-10ms", 800}, {"rated-10ms", 800},
+		{"fair-pair", 2000}, {"fair-pair-10ms", 800},
 		{"varying-handlers", 1000}, {"priorities", 30_000}, {"unique-keys", 30_000}, {"large", 200}, {"many-topics", 20_000},
 		{"results", 20_000}, {"output", 10_000}, {"checkpoints", 1000}, {"retries", 10_000}, {"dead", 10_000},
 		{"tasks", 20_000}, {"steps", 500},
