@@ -13,8 +13,10 @@ import (
 )
 
 // fullRun returns a POP answer with one run of the maximum length, whose messages have bodies of 1 KiB.
-func fullRun() *protocol.PopAnswer {
-	record := func(i int) []byte { return messageRecord(nil, uint64(i), codec.Message{Body: make([]byte, 1024)}) }
+func fullRun() *protocol.PopAnswer { return fullRunOf(codec.Message{Body: make([]byte, 1024)}) }
+
+func fullRunOf(m codec.Message) *protocol.PopAnswer {
+	record := func(i int) []byte { return messageRecord(nil, uint64(i), m) }
 	a := popAnswer(record(0))
 	a.Rows[0].Receipt[protocol.ReceiptVersionAt] = protocol.RunReceiptVersion
 	for i := 1; i < protocol.MaxPopMessages; i++ {
@@ -28,11 +30,21 @@ func fullRun() *protocol.PopAnswer {
 }
 
 // Beyond its share of the pop's answer, a job needs only what its handler may keep: a Delivery, a receipt and a
-// context.
+// context. A compressed job needs no more than an uncompressed one.
 func TestJobAllocatesOnlyWhatItsHandlerMayKeep(t *testing.T) {
 	if testsize.RaceDetector {
 		t.Skip("the race detector makes pools drop their contents")
 	}
+	plain := codec.Message{Body: append(randomBody(testsize.Rand(t), 700), make([]byte, 324)...)}
+	packed := plain
+	ok(t, packed.Compress(codec.S2))
+	answerBytes := len(fullRunOf(plain).Append(nil))
+	t.Run("plain", func(t *testing.T) { checkAllocationsPerJob(t, fullRunOf(plain), answerBytes) })
+	t.Run("compressed", func(t *testing.T) { checkAllocationsPerJob(t, fullRunOf(packed), answerBytes) })
+}
+
+// checkAllocationsPerJob runs a worker whose pops all get answer, and allows it answerBytes for each pop.
+func checkAllocationsPerJob(t *testing.T, answer *protocol.PopAnswer, answerBytes int) {
 	const (
 		maxBytes, maxObjects = 530, 1.25
 		perPop               = protocol.MaxPopMessages
@@ -40,7 +52,7 @@ func TestJobAllocatesOnlyWhatItsHandlerMayKeep(t *testing.T) {
 	)
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // each further processor would fill a pool of its own
 	synctest.Test(t, func(t *testing.T) {
-		broker := &sink{pop: fullRun().Append(nil)}
+		broker := &sink{pop: answer.Append(nil)}
 		c, err := Dial(t.Context(), "", Options{Dialer: dialMemory(broker)})
 		ok(t, err)
 		defer c.Close()
@@ -49,7 +61,7 @@ func TestJobAllocatesOnlyWhatItsHandlerMayKeep(t *testing.T) {
 		defer stop()
 		var before, after runtime.MemStats
 		handled := 0
-		ok(t, c.Consumer("g", "t", ConsumerOptions{Prefetch: -1}).Run(ctx, func(context.Context, *Delivery) error {
+		ok(t, c.Consumer("g", "t", ConsumerOptions{Prefetch: -1}).Run(ctx, func(_ context.Context, d *Delivery) error {
 			switch handled % perPop { // the jobs of one pop share one ack, however the goroutines are scheduled
 			case 0:
 				time.Sleep(2 * gatherOutcomesFor)
@@ -63,10 +75,11 @@ func TestJobAllocatesOnlyWhatItsHandlerMayKeep(t *testing.T) {
 				runtime.ReadMemStats(&after)
 				stop()
 			}
-			return nil
+			_, err := d.Body()
+			return err
 		}))
 
-		bytes := float64(after.TotalAlloc-before.TotalAlloc)/measured - float64(len(broker.pop))/perPop
+		bytes := float64(after.TotalAlloc-before.TotalAlloc)/measured - float64(answerBytes)/perPop
 		objects := float64(after.Mallocs-before.Mallocs) / measured
 		t.Logf("a job allocates %.0f bytes in %.2f objects", bytes, objects)
 		if bytes > maxBytes || objects > maxObjects {

@@ -3,9 +3,7 @@ package client
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -14,7 +12,8 @@ import (
 )
 
 // StoredMessage is a message as the broker stores it. Its parts are decoded on demand, and point into the buffer of the
-// broker's answer. Keeping a body therefore keeps that whole buffer in memory.
+// broker's answer. Keeping a body therefore keeps that whole buffer in memory. A pop decompresses Snappy bodies of up to
+// 4 KiB at once, and its buffer has them in that form.
 type StoredMessage struct {
 	ID     MessageID
 	Topic  string
@@ -111,8 +110,8 @@ func (m *StoredMessage) Property(name string) (value string, ok bool) {
 	return "", false
 }
 
-// Body returns the body that the sender passed. The caller must not modify it. The first call decompresses a compressed
-// body; an uncompressed body is not copied. Body returns the error of Err, or an error if the body cannot be
+// Body returns the body that the sender passed. The caller must not modify it. The first call decompresses a body that
+// is still compressed; no other is copied. Body returns the error of Err, or an error if the body cannot be
 // decompressed within the size limit.
 func (m *StoredMessage) Body() ([]byte, error) {
 	switch {
@@ -122,34 +121,16 @@ func (m *StoredMessage) Body() ([]byte, error) {
 		return m.payload[len(m.payload)-int(m.bodyBytes):], nil
 	}
 	if b := m.plain.Load(); b != nil {
-		return slices.Clip(*b), nil
+		return *b, nil
 	}
 	v := m.view()
 	packed := codec.Message{Compression: v.Compression, RawBytes: v.RawBytes, Body: v.Body}
-	buffer, _ := plainBodies.Get().(*[]byte)
-	if buffer == nil {
-		buffer = new([]byte)
-	}
-	b, err := packed.DecompressInto(*buffer)
+	b, err := packed.Decompress()
 	if err != nil {
 		return nil, fmt.Errorf("leasemq: message %s: %w", m.ID, err)
 	}
-	if len(b) > cap(*buffer) {
-		*buffer = b
-	}
-	*buffer = (*buffer)[:len(b)]
-	m.plain.Store(buffer)
+	m.plain.Store(&b)
 	return b, nil
-}
-
-// plainBodies holds the memory of small decompressed bodies, as *[]byte, from Batch.Release until Body needs it again.
-var plainBodies sync.Pool
-
-// releasePlainBody lets another message use the memory of the decompressed body.
-func (m *StoredMessage) releasePlainBody() {
-	if b := m.plain.Load(); b != nil && cap(*b) <= maxSmallBytes {
-		plainBodies.Put(b)
-	}
 }
 
 // Priority returns the priority that the sender set, or PriorityNormal.

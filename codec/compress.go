@@ -1,6 +1,7 @@
 package codec
 
 import (
+	"encoding/binary"
 	"fmt"
 	"slices"
 	"sync"
@@ -95,6 +96,34 @@ func (m *Message) DecompressInto(buffer []byte) ([]byte, error) {
 		return nil, fmt.Errorf("%w: compressed body: %w", ErrMessage, err)
 	}
 	return out, nil
+}
+
+// RawBytes returns the decompressed size of the body in a validated payload.
+func RawBytes(payload []byte) int { return int(binary.LittleEndian.Uint32(payload[12:])) }
+
+// AppendDecompressed appends the payload that the message in payload would have without compression. It fails as
+// View.Parse and Message.Decompress do, and then returns dst unchanged.
+func AppendDecompressed(dst, payload []byte) ([]byte, error) {
+	var v View
+	if err := v.Parse(payload); err != nil {
+		return dst, err
+	}
+	if v.Compression == None {
+		return append(dst, payload...), nil
+	}
+	if v.RawBytes > MaxBody {
+		return dst, tooLarge("body", int(v.RawBytes), MaxBody)
+	}
+	head := payload[:len(payload)-len(v.Body)]
+	out := append(slices.Grow(dst, len(head)+int(v.RawBytes)), head...)
+	packed := Message{Compression: v.Compression, RawBytes: v.RawBytes, Body: v.Body}
+	body, err := packed.DecompressInto(out[len(out):])
+	if err != nil {
+		return dst, err
+	}
+	out[len(dst)] = byte(None)
+	binary.LittleEndian.PutUint32(out[len(dst)+8:], v.RawBytes)
+	return out[:len(out)+len(body)], nil
 }
 
 // withCapacity returns an empty slice with a capacity of exactly n, which lies in buffer if it fits.

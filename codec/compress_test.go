@@ -55,6 +55,34 @@ func TestCompressionRoundTrip(t *testing.T) {
 	}
 }
 
+func TestAppendDecompressedYieldsThePayloadOfTheUncompressedMessage(t *testing.T) {
+	plain := Message{Tag: "tag", Key: "key", Properties: []Property{{Name: "a", Value: "b"}}, Body: repetitive(2000)}
+	want, err := plain.Append([]byte("prefix"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []Compression{None, Zstd, S2} {
+		m := plain
+		if err := m.Compress(c); err != nil {
+			t.Fatal(err)
+		}
+		payload, err := m.Append(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := RawBytes(payload); got != len(plain.Body) {
+			t.Errorf("compression %d: RawBytes is %d, want %d", c, got, len(plain.Body))
+		}
+		if got, err := AppendDecompressed([]byte("prefix"), payload); err != nil || !bytes.Equal(got, want) {
+			t.Errorf("compression %d: the payload differs, or the error is %v", c, err)
+		}
+		payload[12]++ // the decompressed length
+		if got, err := AppendDecompressed([]byte("prefix"), payload); err == nil || string(got) != "prefix" {
+			t.Errorf("compression %d with a false length: got %d bytes and the error %v", c, len(got), err)
+		}
+	}
+}
+
 // TestIncompressibleStaysRaw also covers an empty body and one that is too short to shrink.
 func TestIncompressibleStaysRaw(t *testing.T) {
 	r := newRand(t)
