@@ -31,6 +31,7 @@ type pace struct {
 	loneKey     string        // the order key of the latest non-empty pop, if that pop had one message
 	full        bool          // the latest pop returned the maximum number of messages
 	gotPrefetch bool          // the latest pop has marked a prefetched part, and got all of it
+	hasSaves    bool          // a handler has saved a checkpoint or changed steps
 	slowCommits bool          // the latest pop may have waited for a slow commit
 	extraTime   time.Duration // how much work is prefetched beyond prefetchTime because of slow commits
 	// The list of running handler calls, oldest first.

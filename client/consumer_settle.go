@@ -38,7 +38,7 @@ type settlement struct {
 	maxDelays []time.Duration     // for each job, the longest allowed delay, if the broker reported one
 	entries   []protocol.AckEntry // only for acks
 	ack       PendingAck
-	hasBegun  bool      // ack was submitted together with a pop
+	hasBegun  bool      // ack was submitted together with a pop or a save
 	began     time.Time // when ack was submitted
 	took      time.Duration
 }
@@ -169,7 +169,7 @@ func (q *settler) expectsMore() bool {
 		return true
 	case r.byKey() && !r.pace.full: // the next jobs of their keys may be waiting for these acks
 		return false
-	case n < fullRequest && len(r.buffer) >= fullRequest:
+	case n < fullRequest && (len(r.buffer) >= fullRequest || r.expectsSave()):
 		return true
 	case n < fullRequest && perJob >= slowJobWaits*gatherOutcomesFor && perJob <= time.Duration(r.numBusyWorkers)*gatherOutcomesFor:
 		// Under a low limit on leases, the next job would start that much later.

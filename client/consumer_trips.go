@@ -55,7 +55,7 @@ func (r *consumerRun) marksPrefetch() bool {
 // popsCarryAcks reports whether the run sends its queued acks together with each pop. The caller holds r.mu.
 func (r *consumerRun) popsCarryAcks() bool { return r.session != nil && r.session.mayHaveRates.Load() }
 
-// beginAcks submits the queued acks of s for the write of the next pop, and reports whether there were any.
+// beginAcks submits the queued acks of s for the write of the next request, and reports whether there were any.
 func (r *consumerRun) beginAcks(s *Session) bool {
 	var c *settlement
 	r.mu.Lock()

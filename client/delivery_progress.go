@@ -176,6 +176,9 @@ func (d *Delivery) SaveCheckpoint(ctx context.Context, data []byte) error {
 	}
 	held := d.held()
 	s := held.session
+	if d.beginAcksForSave(s) {
+		defer s.client.link.wakeWriter()
+	}
 	run := settleRun{session: s, op: protocol.OpCheckpoint, results: make([]SettleResult, 1)}
 	run.begin(func(dst []byte, _, _ int) []byte {
 		request := protocol.CheckpointRequest{Session: s.id, Receipt: held.Receipt, Data: data}

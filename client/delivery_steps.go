@@ -185,6 +185,9 @@ func (d *Delivery) changeSteps(ctx context.Context, changes []stepChange) (resul
 	}
 	s := held.session
 	entries, err := s.client.stepEntries(d, changes)
+	if d.beginAcksForSave(s) {
+		defer s.client.link.wakeWriter()
+	}
 	for len(entries) > 0 && err == nil {
 		n := 1
 		for room := protocol.MaxBatchDataBytes - len(entries[0].Data); n < min(len(entries), protocol.MaxStepEntries); n++ {
