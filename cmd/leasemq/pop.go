@@ -121,6 +121,7 @@ type popping struct {
 	out     io.Writer
 	pipe    *pipePrinter   // nil with --no-ack, or if the output is not a pipe
 	written []writtenBatch // batches written to the pipe and not yet freed
+	ack     sentAck        // of the messages that were printed last
 	text    bytes.Buffer   // output that is not written yet
 	create  bool           // pops create the topic if it is missing
 
@@ -195,13 +196,17 @@ func (p *popping) run(ctx context.Context) error {
 	p.notePause(ctx)
 	size := p.firstBatch()
 	for left := p.flags.max; left > 0 && !p.readerGone(); {
+		hadUnacked := p.hasUnacked()
 		batch, err := p.pop(ctx, min(left, size))
 		if err != nil {
 			return errors.Join(err, p.ackLast(ctx))
 		}
+		if err := p.endAck(ctx); err != nil {
+			return err
+		}
 		if len(batch.Deliveries) == 0 {
-			// That pop did not wait, and its counts include the messages in the pipe. Ack those and pop again.
-			if p.pipe != nil && len(p.pipe.open) > 0 {
+			// That pop did not wait, and its counts may include the unacked messages. Ack those and pop again.
+			if hadUnacked {
 				if err := p.ackLast(ctx); err != nil {
 					return err
 				}
@@ -343,10 +348,15 @@ func nextBatch(size int, took time.Duration) int {
 	return size
 }
 
-// pop returns the next batch. While the pipe holds unacked messages, it does not wait.
+// hasUnacked reports whether printed messages are in the pipe, or wait for the answer to their ack.
+func (p *popping) hasUnacked() bool {
+	return p.ack.pending != nil || p.pipe != nil && len(p.pipe.open) > 0
+}
+
+// pop returns the next batch. While printed messages are unacked, it does not wait.
 func (p *popping) pop(ctx context.Context, most int) (*client.Batch, error) {
 	once := func(await time.Duration) (*client.Batch, error) { return p.popOnce(ctx, most, await) }
-	if p.pipe != nil && len(p.pipe.open) > 0 {
+	if p.hasUnacked() {
 		return once(0)
 	}
 	batch, err := awaitMessages(p.flags.await, once)

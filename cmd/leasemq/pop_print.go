@@ -23,8 +23,8 @@ type writtenBatch struct {
 	end   int64
 }
 
-// take prints the messages of a batch and acks those that were used. It returns how many messages it processed. It
-// leaves the rest to be delivered again, for example because their leases have expired.
+// take prints the messages of a batch and begins the ack of those that were used. It returns how many messages it
+// processed. It leaves the rest to be delivered again, for example because their leases have expired.
 func (p *popping) take(ctx context.Context, batch *client.Batch) (int, error) {
 	if p.pipe != nil {
 		n, err := p.takePiped(ctx, batch.Deliveries)
@@ -50,9 +50,8 @@ func (p *popping) take(ctx context.Context, batch *client.Batch) (int, error) {
 	if p.flags.noAck {
 		return n, nil
 	}
-	err := p.ack(ctx, printed)
-	batch.Release()
-	return n, err
+	p.beginAck(printed, batch)
+	return n, nil
 }
 
 // takePiped implements take for a pipe. It does not wait for the reader to read the last step, so that the next pop
@@ -81,17 +80,18 @@ func (p *popping) takePiped(ctx context.Context, deliveries []*client.Delivery) 
 			return at, fmt.Errorf("output: %w", err)
 		}
 	}
-	return len(deliveries), p.ackUsed(ctx)
+	p.beginAckOfUsed()
+	return len(deliveries), nil
 }
 
 func (p *popping) awaitReader(ctx context.Context) error {
 	return p.pipe.await(ctx, func() error { return p.ackUsed(ctx) })
 }
 
-// ackLast waits for the reader of a pipe and acks the messages that it read last. Without a pipe it does nothing.
+// ackLast completes all acks. With a pipe, it waits for the reader and acks the messages that it read last.
 func (p *popping) ackLast(ctx context.Context) error {
-	if p.pipe == nil {
-		return nil
+	if err := p.endAck(ctx); err != nil || p.pipe == nil {
+		return err
 	}
 	if err := p.awaitReader(ctx); err != nil {
 		return err
@@ -101,15 +101,20 @@ func (p *popping) ackLast(ctx context.Context) error {
 }
 
 func (p *popping) ackUsed(ctx context.Context) error {
+	p.beginAckOfUsed()
+	return p.endAck(ctx)
+}
+
+func (p *popping) beginAckOfUsed() {
 	used := p.pipe.used
 	p.pipe.used = nil
 	p.printed += len(used)
-	err := p.ack(ctx, used)
+	var finished []*client.Batch
 	for len(p.written) > 0 && (len(p.pipe.open) == 0 || p.pipe.open[0].end > p.written[0].end) {
-		p.written[0].batch.Release()
+		finished = append(finished, p.written[0].batch)
 		p.written = p.written[1:]
 	}
-	return err
+	p.beginAck(used, finished...)
 }
 
 // add appends d to the buffered output. It returns false, and records the error, if the body cannot be read.
@@ -140,15 +145,35 @@ func (p *popping) flush() error {
 	return nil
 }
 
-// ack acks printed messages and counts those that the broker refuses.
-func (p *popping) ack(ctx context.Context, printed []*client.Delivery) error {
-	if len(printed) == 0 {
+// sentAck is an ack whose answer the command has not read yet.
+type sentAck struct {
+	pending  *client.PendingAck // nil if there is none
+	finished []*client.Batch    // the batches to free after the answer
+}
+
+// beginAck sends the ack of printed messages, so that the next pop overlaps with its flush. The caller must call endAck
+// before it prints or acks more.
+func (p *popping) beginAck(printed []*client.Delivery, finished ...*client.Batch) {
+	p.ack = sentAck{finished: finished}
+	if len(printed) > 0 {
+		p.ack.pending = p.session.BeginAck(printed...)
+	}
+}
+
+// endAck waits for the answer to beginAck, if there was such a call, and counts the messages that the broker refuses.
+func (p *popping) endAck(ctx context.Context) error {
+	ack := p.ack
+	p.ack = sentAck{}
+	for _, batch := range ack.finished {
+		defer batch.Release()
+	}
+	if ack.pending == nil {
 		return nil
 	}
 	// A signal must not cancel the ack of messages that were already printed.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.app.timeout)
 	defer cancel()
-	results, err := p.session.Ack(ctx, printed...)
+	results, err := ack.pending.Wait(ctx)
 	if err == nil {
 		return nil
 	}
@@ -161,7 +186,7 @@ func (p *popping) ack(ctx context.Context, printed []*client.Delivery) error {
 	if errors.Is(err, client.ErrStale) || errors.Is(err, client.ErrAlreadySettled) {
 		return nil // the reader was slow and other consumers got these messages; continue with the next
 	}
-	return fmt.Errorf("ack of %s: %w", counted(len(printed), "printed message"), err)
+	return fmt.Errorf("ack of %s: %w", counted(len(results), "printed message"), err)
 }
 
 const (

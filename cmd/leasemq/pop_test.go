@@ -16,6 +16,7 @@ import (
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/admin"
+	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
 	"github.com/leasemq/leasemq/protocol"
@@ -431,6 +432,36 @@ func TestInterruptedPop(t *testing.T) {
 		interrupt()
 		if c := <-code; c != exitError || stderr.String() != "leasemq: interrupted\n" {
 			t.Errorf("exit code %d, %q", c, stderr.String())
+		}
+	})
+}
+
+// The pop for the next batch overlaps with the flush of an ack, but a kill must repeat no more than one batch.
+func TestPopLeasesButDoesNotPrintTheNextBatchDuringAnAck(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		const rest = 10
+		b := newBroker(t)
+		at(t, b, numbered(protocol.MaxPopMessages+rest), "send", "--topic", "t")
+		b.server.Hold(brokertest.ToClients, protocol.OpAck)
+		var stdout logtest.Buffer
+		exited := make(chan int)
+		go func() {
+			exited <- run(t.Context(), t, append(popUntilEmpty, "--addr", b.Addr), nil, &stdout, io.Discard)
+		}()
+		time.Sleep(time.Second)
+		rows, err := dial(t, b).Backlog(within(t), client.BacklogFilter{Topic: "t", Group: "g"})
+		if err != nil || len(rows) != 1 || rows[0].Leased != rest {
+			t.Errorf("the backlog during the ack is %+v, %v", rows, err)
+		}
+		if n := strings.Count(stdout.String(), "\n"); n != protocol.MaxPopMessages {
+			t.Errorf("%d messages were printed before the first ack was answered", n)
+		}
+		b.server.Pass(brokertest.ToClients, protocol.OpAck)
+		if code, n := <-exited, strings.Count(stdout.String(), "\n"); code != 0 || n != protocol.MaxPopMessages+rest {
+			t.Errorf("exit code %d after %d messages", code, n)
+		}
+		if again := at(t, b, "", popUntilEmpty...); again.stdout != "" {
+			t.Errorf("these messages were not acked: %q", again.stdout)
 		}
 	})
 }
