@@ -82,7 +82,8 @@ func wantWholeCluster(t *testing.T, c archivedCluster) {
 // powerLossesOfAStart returns what a power loss can leave after each disk operation of a cluster's first seconds.
 func powerLossesOfAStart(t *testing.T, a archives.Archive, dirs []archives.Directory) (left [][]archives.Directory) {
 	withArchive(t, a, dirs, nil, func(t *testing.T, c archivedCluster) {
-		for began, seen := time.Now(), 0; len(left) < 2 || c.leader() == nil || inNewestFormat(t, left[len(left)-1]) < len(dirs); {
+		numNewest := 0 // in the last entry of left
+		for began, seen := time.Now(), 0; len(left) < 2 || c.leader() == nil || numNewest < len(dirs); {
 			if time.Since(began) > time.Minute {
 				t.Fatal("the cluster does not continue in the newest format")
 			}
@@ -94,6 +95,7 @@ func powerLossesOfAStart(t *testing.T, a archives.Archive, dirs []archives.Direc
 			}
 			if ops != seen {
 				left, seen = append(left, c.afterPowerLoss()), ops
+				numNewest = inNewestFormat(t, left[len(left)-1])
 			}
 		}
 	})
@@ -160,7 +162,9 @@ func TestEveryArchiveOpensWhole(t *testing.T) {
 			}
 			withArchive(t, a, dirs, fill, func(t *testing.T, c archivedCluster) {
 				c.eventually("all nodes have the newest format", time.Minute, func() bool {
-					return c.leader() != nil && inNewestFormat(t, c.afterPowerLoss()) == len(dirs)
+					isOld := func(x *node) bool { return x.format() != codec.NewestFormat } // much cheaper than a power loss
+					return c.leader() != nil && !slices.ContainsFunc(c.nodes, isOld) &&
+						inNewestFormat(t, c.afterPowerLoss()) == len(dirs)
 				})
 				for _, release := range releases { // a full disk refuses pops
 					release()

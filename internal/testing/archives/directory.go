@@ -119,12 +119,17 @@ func (d Directory) Format(t *testing.T) (format uint32) {
 	log, err := mmaplog.OpenReader(disk, dir)
 	must(t, err)
 	defer log.Close()
+	var nextSegment uint64
 	_, err = log.Scan(0, func(r mmaplog.Record) (err error) {
+		if position, segmentBytes := r.Header.Position, uint64(log.SegmentBytes()); position >= nextSegment {
+			format = max(format, binary.LittleEndian.Uint32(files[log.SegmentPath(position)][versionOffset:]))
+			nextSegment = position - position%segmentBytes + segmentBytes
+		}
 		var record codec.Format
 		if r.Header.Type == codec.TypeFormat {
 			err = record.Decode(r.Payload)
 		}
-		format = max(format, record.Version, binary.LittleEndian.Uint32(files[log.SegmentPath(r.Header.Position)][versionOffset:]))
+		format = max(format, record.Version)
 		return err
 	})
 	must(t, err)
