@@ -12,8 +12,8 @@ import (
 )
 
 // StoredMessage is a message as the broker stores it. Its parts are decoded on demand, and point into the buffer of the
-// broker's answer. Keeping a body therefore keeps that whole buffer in memory. A pop decompresses Snappy bodies of up to
-// 4 KiB at once, and its buffer has them in that form.
+// broker's answer. Keeping a body therefore keeps that whole buffer in memory. A pop decompresses Snappy bodies of up
+// to 4 KiB at once, and its buffer has them in that form.
 type StoredMessage struct {
 	ID     MessageID
 	Topic  string

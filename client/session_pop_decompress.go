@@ -6,9 +6,9 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// decompressSmallBodies moves the messages of b into one new buffer, in which their small Snappy bodies are decompressed,
-// and recycles the buffer of the answer. It does nothing if there is no such body. A compressed job thus leaves no more
-// garbage than an uncompressed one, whereas Body would allocate in addition to the answer.
+// decompressSmallBodies moves the messages of b into one new buffer, in which their small Snappy bodies are
+// decompressed, and recycles the buffer of the answer. It does nothing if there is no such body. A compressed job thus
+// leaves no more garbage than an uncompressed one, whereas Body would allocate in addition to the answer.
 //
 // The new buffer exceeds the answer by at most maxSmallBytes per message, which is 1 MiB for a full pop.
 func (b *Batch) decompressSmallBodies() {
