@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -63,6 +64,22 @@ func TestNoKeyGetsASecondJobWhilePrefetchedJobsMayWait(t *testing.T) {
 			end(f, prefetched)
 			f.c.gets(request, "slow")
 		})
+	}
+}
+
+// The handlers of another topic cannot run the prefetched jobs, and that topic may have no idle keys to offer them.
+func TestPrefetchingInOneTopicDoesNotRestrictAnother(t *testing.T) {
+	const handlers = 10
+	f := newPrefetchRig(t, protocol.GroupRules{}, 1)
+	f.c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "reports", Queues: 1}, nil)
+	f.c.send("reports", slices.Repeat([]codec.Message{{OrderKey: "only"}}, 2*handlers)...)
+	f.commit()
+	other := f.c.register("g", "b").Session
+	f.c.pop(popRequest(other, "reports", 1))
+	prefetched := f.c.pop(prefetchRequest(f.session, 0, 5))
+	if got := f.c.pop(popRequest(other, "reports", handlers)); len(prefetched.Rows) != 5 || len(got.Rows) != handlers {
+		t.Errorf("beside %d prefetched jobs, a pop for %d handlers of another topic got %d jobs",
+			len(prefetched.Rows), handlers, len(got.Rows))
 	}
 }
 

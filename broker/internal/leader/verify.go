@@ -63,7 +63,7 @@ func (ld *Leader) CheckWaitingPops() error {
 			case w.Place() == waitlist.ForSession && hasRoom:
 				return fmt.Errorf("session %d has room for a lease, and nothing will retry its pop", w.session)
 			case w.Place() != waitlist.InLine, ld.subs.bySlot[slot].paused, starts == 0, !hasRoom, w.conn.waiting.IsFull(),
-				ld.prefetches.IsRestricted(w.group),
+				ld.prefetches.IsRestricted(w.prefetchTerms()),
 				ld.planner.isReserved(w.session), ld.Log.RingFree()-int(ld.Journal.Promised()) < maxPopLogBytes:
 			case w.pull.on:
 				if ld.pullable(w) {

@@ -12,17 +12,19 @@ import (
 // startWithinMs is the time from its grant in which a prefetched job has started, or its release has arrived.
 const startWithinMs = protocol.MaxPrefetchWaitMs + 20
 
-// Grants remembers the prefetched jobs that may not have started yet. Its maps have group ids as keys, and its methods
-// need the journal lock.
+// Grants remembers the prefetched jobs that may not have started yet. Its methods need the journal lock.
 type Grants struct {
 	node *node.Node
 	// newest has the newest prefetch of each session of a fair group, by session slot. Consumers start their jobs in
 	// order, so an older one does not wait longer.
-	newest map[uint32]map[uint32]grant
-	// restricted has the fair groups in which a pop could get only idle keys, because prefetched jobs were waiting.
-	restricted map[uint32]bool
-	rates      map[uint32]*rateUse
+	newest map[subscription]map[uint32]grant
+	// restricted has the subscriptions in which a pop could get only idle keys, because prefetched jobs were waiting.
+	restricted map[subscription]bool
+	rates      map[uint32]*rateUse // by group id
 }
+
+// subscription has the ids of a group and a topic. Unlike a slot, it stays valid after the subscription is deleted.
+type subscription struct{ group, topic uint32 }
 
 // Pop has the terms of a pop.
 type Pop struct {
@@ -33,6 +35,8 @@ type Pop struct {
 	IsWaiting    bool   // the pop has waited at the broker, so its consumer had no backlog
 }
 
+func (p Pop) subscription() subscription { return subscription{p.Group, p.Topic} }
+
 // grant is the prefetched part of one grant.
 type grant struct {
 	token uint64
@@ -42,7 +46,7 @@ type grant struct {
 
 // New returns Grants that know of no prefetched job. A new leader must call TakeOver for each group.
 func New(nd *node.Node) *Grants {
-	return &Grants{nd, map[uint32]map[uint32]grant{}, map[uint32]bool{}, map[uint32]*rateUse{}}
+	return &Grants{nd, map[subscription]map[uint32]grant{}, map[subscription]bool{}, map[uint32]*rateUse{}}
 }
 
 // Allowed returns how many prefetched jobs a pop may get in addition to those for its free handlers.
