@@ -61,10 +61,10 @@ func (m *Message) CompressInto(c Compression, buffer []byte) error {
 
 // Decompress returns the original body of m. It fails unless the result has exactly RawBytes bytes, and RawBytes is at
 // most MaxDecompressed. Neither a false RawBytes nor crafted data can make it produce more.
-func (m *Message) Decompress() ([]byte, error) { return m.DecompressInto(nil) }
+func (m *Message) Decompress() ([]byte, error) { return m.decompressInto(nil) }
 
-// DecompressInto is like Decompress, but uses the capacity of buffer for the original body if that is enough.
-func (m *Message) DecompressInto(buffer []byte) ([]byte, error) {
+// decompressInto is like Decompress, but uses the capacity of buffer for the original body if that is enough.
+func (m *Message) decompressInto(buffer []byte) ([]byte, error) {
 	if m.Compression == None {
 		return m.Body, nil
 	}
@@ -117,13 +117,13 @@ func AppendDecompressed(dst, payload []byte) ([]byte, error) {
 	head := payload[:len(payload)-len(v.Body)]
 	out := append(slices.Grow(dst, len(head)+int(v.RawBytes)), head...)
 	packed := Message{Compression: v.Compression, RawBytes: v.RawBytes, Body: v.Body}
-	body, err := packed.DecompressInto(out[len(out):])
+	body, err := packed.decompressInto(out[len(out):])
 	if err != nil {
 		return dst, err
 	}
 	out[len(dst)] = byte(None)
 	binary.LittleEndian.PutUint32(out[len(dst)+8:], v.RawBytes)
-	return out[:len(out)+len(body)], nil
+	return append(out, body...), nil // copies only if the decoder has moved to a buffer of its own
 }
 
 // withCapacity returns an empty slice with a capacity of exactly n, which lies in buffer if it fits.
