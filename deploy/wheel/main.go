@@ -9,7 +9,6 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"encoding/base64"
-	"errors"
 	"fmt"
 	"io/fs"
 	"log"
@@ -142,13 +141,6 @@ func metadataOf(source fs.FS, version string) ([]byte, error) {
 	classifiers, _, _ = bytes.Cut(classifiers, []byte("]\n"))
 	for line := range bytes.Lines(classifiers) {
 		metadata = fmt.Appendf(metadata, "Classifier: %s\n", bytes.Trim(line, " \",\n"))
-	}
-	dependencies := regexp.MustCompile(`(?m)^dependencies = \["(.*)"\]$`).FindSubmatch(project)
-	if dependencies == nil {
-		return nil, errors.New(`pyproject.toml has no line dependencies = ["..."]`)
-	}
-	for requirement := range strings.SplitSeq(string(dependencies[1]), `", "`) {
-		metadata = fmt.Appendf(metadata, "Requires-Dist: %s\n", requirement)
 	}
 	_, extras, _ := bytes.Cut(project, []byte("[project.optional-dependencies]\n"))
 	extras, _, _ = bytes.Cut(extras, []byte("\n\n"))

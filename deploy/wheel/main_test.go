@@ -41,8 +41,8 @@ func TestWheelIsReproducibleAndComplete(t *testing.T) {
 	if !regexp.MustCompile(`\nProvides-Extra: tasks\nRequires-Dist: pydantic\S+; extra == "tasks"\n`).Match(metadata) {
 		t.Errorf("METADATA lacks the extra:\n%s", metadata)
 	}
-	if !regexp.MustCompile(`\nRequires-Dist: cramjam[^;\n]+\n`).Match(metadata) {
-		t.Errorf("METADATA lacks the dependency:\n%s", metadata)
+	if !regexp.MustCompile(`\nRequires-Dist: cramjam\S+; extra == "django"\n`).Match(metadata) {
+		t.Errorf("METADATA lacks the second requirement of an extra:\n%s", metadata)
 	}
 	for _, line := range []string{"Classifier: Development Status :: 4 - Beta", "Classifier: Typing :: Typed", "Provides-Extra: otel"} {
 		if !bytes.Contains(metadata, []byte("\n"+line+"\n")) {

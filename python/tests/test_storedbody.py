@@ -1,5 +1,6 @@
 """Decompression of the bodies that other programs have sent."""
 
+import sys
 from compression import zstd
 
 import cramjam
@@ -33,6 +34,13 @@ def test_a_body_must_have_its_declared_length(compression, compress):
     ):
         with pytest.raises(ValueError, match="its body"):
             wrong.decompress()
+
+
+def test_only_a_compressed_body_needs_the_extra(monkeypatch):
+    monkeypatch.setitem(sys.modules, "cramjam", None)
+    assert StoredBody(TEXT, 0, len(TEXT)).decompress() == TEXT
+    with pytest.raises(ImportError, match=r"extra \[django\]"):
+        StoredBody(snappy(TEXT), S2, len(TEXT)).decompress()
 
 
 def test_what_the_package_cannot_read_is_refused():

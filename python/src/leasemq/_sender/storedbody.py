@@ -21,7 +21,12 @@ class StoredBody(NamedTuple):
             raise ValueError(f"its body has the unknown compression {self.compression}")
         if self.original_bytes > _MAX_ORIGINAL_BYTES:
             raise ValueError(f"its body declares {self.original_bytes} bytes; the limit is {_MAX_ORIGINAL_BYTES}")
-        import cramjam  # most programs never need it, so it must not slow down their start
+        try:
+            import cramjam  # only Django's get_result needs it
+        except ImportError as error:
+            raise ImportError(
+                f"reading a compressed job needs cramjam; install leasemq with its extra [django]: {error}"
+            ) from None
 
         decompress = cramjam.zstd.decompress_into if self.compression == _ZSTD else cramjam.snappy.decompress_raw_into
         original = bytearray(self.original_bytes)
