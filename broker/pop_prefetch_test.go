@@ -40,6 +40,17 @@ func TestFairGroupPrefetchesOneJobOfEachIdleKeyAndLeavesSome(t *testing.T) {
 	}
 }
 
+func TestPrefetchLeavesAnIdleKeyForEachJobOfOtherConsumers(t *testing.T) {
+	const ofOther, newTenants = 20, 25
+	f := newPrefetchRig(t, protocol.GroupRules{}, 2)
+	f.c.take(f.c.register("g", "b").Session, ofOther) // one job of each earlier tenant
+	f.sendOf(newTenants, func(i int) string { return fmt.Sprint("new-", i) })
+	f.c.take(f.session, 1) // the pop sorts the new jobs
+	if got, want := len(f.c.pop(prefetchRequest(f.session, 0, 100)).Rows), newTenants-1-ofOther; got != want {
+		t.Errorf("the pop has prefetched %d jobs, want %d", got, want)
+	}
+}
+
 // The slow tenant would otherwise take the free handlers while the jobs of the others wait in a stuck consumer.
 func TestNoKeyGetsASecondJobWhilePrefetchedJobsMayWait(t *testing.T) {
 	for name, end := range map[string]func(f *fairRig, prefetched protocol.PopAnswer){

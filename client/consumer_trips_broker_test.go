@@ -293,6 +293,29 @@ func TestTenantWithLongJobsLeavesHandlersToPrefetchedTenants(t *testing.T) {
 	}
 }
 
+// If a consumer prefetched some jobs of a burst, they would wait behind jobs that are longer than it expects. The other
+// consumers would meanwhile be idle, because the big tenant could not get a second job.
+func TestBurstOfSmallTenantsThatFitsIntoTheFleetStartsAtOnce(t *testing.T) {
+	const consumers, workers, bursts, tenants = 16, 2, 4, 28
+	const smallJob, bigJob = 45 * time.Millisecond, 5 * time.Millisecond
+	inSetting(t, cloud, client.GroupOptions{Fair: true}, func(t *testing.T, k *tripFleet) {
+		k.send(2500, bigJob, "big")
+		for range consumers {
+			k.addConsumer(workers)
+		}
+		for burst := range bursts {
+			time.Sleep(2 * smallJob)
+			k.send(1, smallJob, numberedKeys(tenants)...)
+			time.Sleep(smallJob)
+			for _, key := range numberedKeys(tenants) {
+				if len(k.startsOf(key)) <= burst {
+					t.Errorf("the job of %s in burst %d has not started after %v", key, burst, smallJob)
+				}
+			}
+		}
+	})
+}
+
 func TestPrefetchedJobsOfARatedGroupKeepTheirOrderWhenTheBrokerChanges(t *testing.T) {
 	for name, change := range map[string]func(*tripFleet){
 		"a restart": func(k *tripFleet) {

@@ -10,15 +10,19 @@ import "github.com/leasemq/leasemq/lease"
 // A topic that prefetches has spare idle keys for its other consumers. Another topic of the group may have none, so its
 // pops are not restricted.
 
-// spareIdleKeys is how many keys without a leased job a prefetch leaves to the pops of other consumers.
-const spareIdleKeys = 8
+// A prefetch leaves a key without a leased job for each job that other consumers hold, because their handlers would
+// otherwise be idle after those jobs. The upper limit bounds the time that counting such keys takes.
+const minSpareIdleKeys, maxSpareIdleKeys = 8, 1024
 
 // availableIdleKeys returns how many keys without a leased job a prefetching pop may take.
 func (g *Grants) availableIdleKeys(p Pop) int {
 	if topics := g.node.State.Topics; topics.At(topics.SlotOf(p.Topic)).LevelQueues() != 0 {
 		return 0 // idle keys of a low priority would overtake the other keys
 	}
-	return g.node.State.Leases.CountIdleKeys(p.Sub, p.ForHandlers+p.Prefetch+spareIdleKeys) - spareIdleKeys
+	table := g.node.State.Leases
+	ofOthers := int(table.At(p.Sub).Leased) - int(table.Held(p.Session))
+	spare := min(max(ofOthers, minSpareIdleKeys), maxSpareIdleKeys)
+	return table.CountIdleKeys(p.Sub, p.ForHandlers+p.Prefetch+spare) - spare
 }
 
 // NotePop is called for each new pop. A session that has a free handler has no prefetched jobs left.
