@@ -102,3 +102,23 @@ def test_a_mistake_with_steps_is_reported_and_a_suspension_is_not(project, sende
     (event,) = map(json.loads, project.drain())
     assert "1 to 255 bytes" in event["exception"]["values"][-1]["value"]
     assert sender.status(asleep).state == "suspended"
+
+
+@pytest.mark.parametrize(("kind", "run"), [("def", "step.run"), ("async def", "await step.arun")])
+def test_each_failed_try_of_a_step_is_reported_once(project, sender, kind, run):
+    task = f"""
+        from leasemq import step
+        app.configure_tasks(back_off="none")
+
+        def charge():
+            raise ConnectionError(f"try {{leasemq.current_job().attempt}}")
+
+        @app.task(name="pay", step_retries=2)
+        {kind} pay():
+            {run}("charge", charge)
+    """
+    project.write(SETUP.format(integrations="[]") + RECIPE + textwrap.dedent(task))
+    job = sender.send("tasks", {}, tag="pay")
+    errors = [json.loads(line)["exception"]["values"][0] for line in project.drain()]
+    assert [(error["type"], error["value"]) for error in errors] == [("ConnectionError", f"try {n}") for n in (1, 2, 3)]
+    assert sender.status(job).state == "dead"

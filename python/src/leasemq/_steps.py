@@ -205,6 +205,11 @@ class Steps:
         stop = self.root.stop() if self.root.stop else error
         return error if type(error) is type(stop) else stop
 
+    def error_of_attempt(self, error: BaseException | None) -> BaseException | None:
+        """Returns what hooks and the log get. It is like override, but has the function's error for a failed try."""
+        error = self.override(error)
+        return next(reversed(self.failed_tries.values()), error) if isinstance(error, Retrying) else error
+
     def will_run_again(self, error: BaseException | None) -> bool:
         """Reports whether another attempt can follow a function that has ended like this."""
         return bool(self.root.stop) or not (error is None or isinstance(error, Duplicate))

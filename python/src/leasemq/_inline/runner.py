@@ -204,6 +204,8 @@ def _timeout(attempt: Attempt) -> Iterator[None]:
 def _explain(attempt: Attempt, error: BaseException | None, blocking: bool) -> BaseException | None:
     """Returns the exception that tells the test best how an attempt has ended."""
     explained: BaseException
+    if attempt.steps and error is attempt.steps.error_of_attempt(error):
+        error = attempt.steps.override(error)  # the hooks have got the error of a failed try, which is retried
     if attempt.timeout_text.startswith("step ") and error and attempt.is_stopped_by(error):
         return None  # the job learns of the timeout of a step, and may handle it
     if attempt.timeout_text and (attempt.noticed if error is None else attempt.is_stopped_by(error)):

@@ -26,7 +26,7 @@ from .._errors import Cancelled, Duplicate, Postpone, Reject, Retry
 from .._green import current_greenlet
 from .._job import CopiedLink, Job, Link
 from .._message import to_bytes
-from .._steps import Retrying, StepChannel, Steps, Stopped
+from .._steps import StepChannel, Steps, Stopped
 from . import errorplace
 from .batchentries import ListOfResults, arrange, error_of_entry, unfinished
 from .channel import decode_job
@@ -165,10 +165,8 @@ class Attempt(Link):
             self.held_output = None
             self.emit(bytes(held))
         if self.steps:
-            error = self.steps.override(error)
+            error = self.steps.error_of_attempt(error)
             self.steps.report_escape(error)
-            if isinstance(error, Retrying):
-                error = next(reversed(self.steps.failed_tries.values()), error)
         if error is None and not self.noticed:
             stores = (result is not None or self.task.stores_none()) if self.task else self.subscription.stores_result
             field = self._result_field(result) if stores else b""
@@ -391,7 +389,7 @@ class Call:
         """Raises outside the except block, where an exception from a group keeps its own __context__."""
         if steps := self.attempts[0].steps:
             steps.finish(ending.error)
-            ending.error = steps.override(ending.error)
+            ending.error = steps.error_of_attempt(ending.error)
         if ending.error is not None:
             try:
                 raise ending.error
