@@ -23,19 +23,21 @@ func TestUpgradeUnderLoadRunsEachJobOnce(t *testing.T) {
 	for name, end := range map[string]func(*testNode) error{"shutdowns": shutDown, "kills": kill} {
 		t.Run("a single broker with "+name, func(t *testing.T) {
 			u := startOldBroker(t, old, "")
-			u.checkUpgrade(u.nodes["a"].plain, end)
+			_, worker := u.checkUpgrade(u.nodes["a"].plain, end)
+			worker.checkSuccessor(u.nodes["a"].plain)
 		})
 	}
 	t.Run("a cluster", func(t *testing.T) {
 		u := startOldNodes(t, old, "")
-		u.checkUpgrade(u.nodes.addrs(), shutDown)
+		_, worker := u.checkUpgrade(u.nodes.addrs(), shutDown)
+		worker.checkSuccessor(u.nodes.addrs())
 	})
 	t.Run("a standby", func(t *testing.T) {
 		u := startOldBroker(t, old, "")
 		source := u.nodes["a"].plain
 		config, dir, web := standbyConfig(t, source)
 		stopStandby := startStandbyOf(t, old, config, web)
-		sent := u.checkUpgrade(source, func(n *testNode) error {
+		sent, worker := u.checkUpgrade(source, func(n *testNode) error {
 			stopStandby()
 			stopStandby = startStandby(t, config, web)
 			u.awaitSends(20)
@@ -44,7 +46,9 @@ func TestUpgradeUnderLoadRunsEachJobOnce(t *testing.T) {
 		succeeds(t, "", "broker", "move", "--addr", source)
 		stopStandby()
 		wantAll(t, succeeds(t, "", "standby", "promote", "--config", config, "--yes").stderr, "The copy is complete")
-		wantJobsDone(t, startBroker(t, dir, "").Addr, sent)
+		promoted := startBroker(t, dir, "").Addr
+		wantJobsDone(t, promoted, sent)
+		worker.checkSuccessor(promoted)
 	})
 }
 
@@ -62,9 +66,11 @@ func TestUpgradeOfShardsUnderLoadKeepsEachKeyInOrder(t *testing.T) {
 	runRelease(t, old, "", "shard set "+list)
 	var sent, handled atomic.Int64
 	var nextOfKey [keys]atomic.Int64
+	oldWorkers := map[string]*oldWorker{}
 	for name, shard := range shards {
 		runRelease(t, old, shard.nodes["a"].plain, "topic create orders")
 		runRelease(t, old, shard.nodes["a"].plain, "group create g --ordered "+lastingRules)
+		oldWorkers[name] = startOldWorker(t, old, shard.nodes["a"].plain, "orders")
 		running.Go(func() {
 			_ = all.Client(name).Work(t.Context(), "g", "orders", func(_ context.Context, d *client.Delivery) error {
 				n, _ := strconv.ParseInt(d.Key(), 10, 64)
@@ -105,6 +111,14 @@ func TestUpgradeOfShardsUnderLoadKeepsEachKeyInOrder(t *testing.T) {
 	stopSending()
 	sender.Wait()
 	testwait.Until(t, "all jobs", func() bool { return handled.Load() == sent.Load() })
+	var ranByOldWorkers int64
+	for name, worker := range oldWorkers {
+		ranByOldWorkers += worker.finish()
+		worker.checkSuccessor(shards[name].nodes["a"].plain)
+	}
+	if ranByOldWorkers != sent.Load() {
+		t.Errorf("the old workers have run %d of %d jobs", ranByOldWorkers, sent.Load())
+	}
 	runRelease(t, old, "", "send --shards "+list+" --topic others --order-key customer-1 hello")
 	t.Logf("the load had %d jobs", sent.Load())
 }
@@ -120,9 +134,9 @@ func startOldBroker(t *testing.T, old, settings string) *upgrade {
 	return u
 }
 
-// checkUpgrade upgrades all nodes, checks that each job runs once, and returns the number of jobs of each group. end
-// ends a node's process.
-func (u *upgrade) checkUpgrade(addr string, end func(*testNode) error) map[string]uint64 {
+// checkUpgrade upgrades all nodes, and checks that each job runs once. It returns the number of jobs of each group, and
+// a worker of the old release that has shut down. end ends a node's process.
+func (u *upgrade) checkUpgrade(addr string, end func(*testNode) error) (map[string]uint64, *oldWorker) {
 	t := u.t
 	for _, group := range []string{"g", "long", "backlog"} {
 		succeeds(t, "", strings.Fields(fmt.Sprintf("group create %s %s --addr %s", group, lastingRules, addr))...)
@@ -131,6 +145,7 @@ func (u *upgrade) checkUpgrade(addr string, end func(*testNode) error) map[strin
 	noError(t, err)
 	t.Cleanup(func() { c.Close() })
 	u.startLoad(addr)
+	worker := startOldWorker(t, u.old, addr, "jobs")
 	finishLongJob := startLongJob(t, c)
 	b := sendSingly(t, c)
 	b.popAndAckHalf()
@@ -144,13 +159,16 @@ func (u *upgrade) checkUpgrade(addr string, end func(*testNode) error) map[strin
 	b.finish()
 	finishLongJob()
 	u.finishLoad()
+	if ran := worker.finish(); ran != u.sent.Load() {
+		t.Errorf("the old worker has run %d of %d jobs", ran, u.sent.Load())
+	}
 	sent := map[string]uint64{"g": uint64(u.sent.Load()), "long": 1, "backlog": backlogJobs}
 	wantJobsDone(t, addr, sent)
 	if n := u.repeats.Load(); n > 0 {
 		t.Errorf("%d jobs of the load were repeated", n)
 	}
 	t.Logf("the load had %d jobs, and the backlog %d", u.sent.Load(), backlogJobs)
-	return sent
+	return sent, worker
 }
 
 // wantJobsDone waits until each group has finished the given number of jobs, and has no others.
