@@ -114,7 +114,14 @@ func TestPromoteDoesNotCallACopyCompleteAfterAForcedCancellation(t *testing.T) {
 	stop()
 	commandLine(t, b, "broker move --cancel --force")
 	commandLine(t, b, "send --topic orders missing")
-	fails(t, exitError, "called off by force", "standby", "promote", "--config", config, "--yes")
+	// A source that is silent for standby.AnswerWait counts as lost, so with --yes a busy machine could promote the copy.
+	awaitText(t, "called off by force", func() string {
+		r := leasemq(t, strings.NewReader(""), "standby", "promote", "--config", config)
+		if r.code != exitError {
+			t.Fatalf("%+v", r)
+		}
+		return r.stderr
+	})
 	noError(t, b.Kill())
 	r := succeeds(t, "", "standby", "promote", "--config", config, "--yes", "-o", "json")
 	if strings.Contains(r.stderr, "is complete") || object(t, r.stdout)["complete"] != false {
