@@ -35,7 +35,7 @@ func helm(t *testing.T, values string, args ...string) (string, error) {
 	testsize.NeedPrograms(t, "helm")
 	var stdout, stderr bytes.Buffer
 	c := exec.Command("helm", append(args, chart, "--set", "image.repository=leasemq,"+values)...)
-	c.Env = append(c.Environ(), "KUBECACHEDIR="+t.TempDir())
+	c.Env = append(c.Environ(), "KUBECACHEDIR="+t.TempDir(), "GOGC=off") // the collector takes a third of Helm's short run
 	c.Stdout, c.Stderr = &stdout, &stderr
 	if err := c.Run(); err != nil {
 		return "", fmt.Errorf("%w: %s%s", err, &stdout, &stderr)

@@ -11,9 +11,10 @@ import (
 )
 
 func TestTinyRowsRunBesideTheirPlainPaths(t *testing.T) {
-	if runtime.GOOS != "linux" || testing.Short() {
-		t.Skip("the test needs Linux, and builds leasemq")
+	if runtime.GOOS != "linux" {
+		t.Skip("the test needs Linux")
 	}
+	testsize.NeedLong(t, "it builds three programs, and runs a benchmark")
 	testsize.NeedPrograms(t, "go", "python3")
 	var out, progress strings.Builder
 	c := newCommand()

@@ -46,7 +46,8 @@ TESTS_OF_CHANGED_BEHAVIOR = [
 ]
 """The tests of the release that this package fails on purpose."""
 
-SAMPLE = ["test_inline.py", "test_hooks.py", "test_wire.py", "test_examples.py::test_the_page_on_tasks"]
+SAMPLE_FOR_BINARY = ["test_examples.py::test_the_page_on_tasks"]
+SAMPLE_FOR_PACKAGE = ["test_inline.py", "test_hooks.py", "test_wire.py", *SAMPLE_FOR_BINARY]
 
 
 def unpack_release(directory):
@@ -71,24 +72,23 @@ def run_released_tests_with_this_package(directory, *arguments):
     run_released_tests(directory, *(f"--deselect=tests/{name}" for name in TESTS_OF_CHANGED_BEHAVIOR), *arguments)
 
 
-sample_or_all = pytest.mark.parametrize(
-    "arguments", [SAMPLE, pytest.param(["-n", "4"], marks=long)], ids=["sample", "all"]
-)
+def sample_or_all(sample):
+    return pytest.mark.parametrize("arguments", [sample, pytest.param(["-n", "4"], marks=long)], ids=["sample", "all"])
 
 
-@sample_or_all
+@sample_or_all(SAMPLE_FOR_PACKAGE)
 def test_the_tests_of_the_release_pass_with_this_package(tmp_path, arguments):
     unpack_release(tmp_path)
     run_released_tests_with_this_package(tmp_path, *arguments)
 
 
-@sample_or_all
+@sample_or_all(SAMPLE_FOR_BINARY)
 def test_the_released_package_works_with_this_binary(tmp_path, arguments):
     unpack_release(tmp_path)
     run_released_tests(tmp_path, *arguments)
 
 
-@sample_or_all
+@sample_or_all(SAMPLE_FOR_BINARY)
 def test_this_package_works_with_the_released_broker_and_binary(tmp_path, monkeypatch, arguments):
     unpack_release(tmp_path)
     released = tmp_path / "bin/leasemq"

@@ -24,11 +24,13 @@ import (
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/internal/testing/testbubble"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
+	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
 func TestMain(m *testing.M) {
 	testbubble.Prepare()
+	testsize.CollectLessOften()
 	m.Run()
 }
 
