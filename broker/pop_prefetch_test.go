@@ -51,6 +51,25 @@ func TestPrefetchLeavesAnIdleKeyForEachJobOfOtherConsumers(t *testing.T) {
 	}
 }
 
+func TestKeysOfReleasedPrefetchedJobsKeepTheirTurns(t *testing.T) {
+	for _, jobsEach := range []int{1, 3} {
+		t.Run(fmt.Sprint(jobsEach, " jobs per key"), func(t *testing.T) {
+			const released = 5
+			f := newPrefetchRig(t, protocol.GroupRules{}, jobsEach)
+			prefetched := f.c.pop(prefetchRequest(f.session, 0, released))
+			want := f.c.bodiesOf(prefetched)
+			for _, row := range prefetched.Rows {
+				f.c.change(f.session, protocol.ChangeEntry{Receipt: row.Receipt, Ordinal: 1, Cause: protocol.CauseUnseen})
+			}
+			got, _ := f.c.take(f.session, released)
+			slices.Sort(want)
+			if slices.Sort(got); len(want) != released || !slices.Equal(got, want) {
+				t.Errorf("the jobs of %v were released, and the next pop got %v", want, got)
+			}
+		})
+	}
+}
+
 // The slow tenant would otherwise take the free handlers while the jobs of the others wait in a stuck consumer.
 func TestNoKeyGetsASecondJobWhilePrefetchedJobsMayWait(t *testing.T) {
 	for name, end := range map[string]func(f *fairRig, prefetched protocol.PopAnswer){

@@ -105,6 +105,27 @@ func (t *Table) endTurnInLevel(l uint32) {
 	}
 }
 
+// returnedTurnWait is how many turns a key counts as having waited when its turn is returned. It exceeds any real wait,
+// so that the key also precedes those of other cursors.
+const returnedTurnWait = 1 << 30
+
+// returnTurn is called when a message of keyQueue l, which may be 0, was released before it started. If that leaves a key
+// of a fair group without a leased message, the key goes first instead of waiting for all other keys again.
+func (t *Table) returnTurn(l uint32) {
+	if l == 0 {
+		return
+	}
+	x := t.keyQueues.At(l)
+	if !x.open || x.rank > 0 || !t.IsFair(t.keys.rows.At(x.key).group) {
+		return
+	}
+	first := t.keyQueues.At(t.cursorKeys.At(t.cursors.At(x.cursor).keys).firstOpen)
+	turn := t.turns - uint32(max(t.waited(first)+1, returnedTurnWait))
+	t.unlinkOpen(l)
+	t.keyQueues.Mut(l).turn = turn
+	t.linkOpen(l)
+}
+
 // beginsRank reports whether the open keyQueue x is the first one of a rank above 0.
 func (t *Table) beginsRank(x *keyQueue) bool {
 	return x.rank > 0 && (x.prevOpen == 0 || t.keyQueues.At(x.prevOpen).rank < x.rank)
