@@ -109,8 +109,8 @@ func (t *Table) endTurnInLevel(l uint32) {
 // so that the key also precedes those of other cursors.
 const returnedTurnWait = 1 << 30
 
-// returnTurn is called when a message of keyQueue l, which may be 0, was released before it started. If that leaves a key
-// of a fair group without a leased message, the key goes first instead of waiting for all other keys again.
+// returnTurn is called when a message of keyQueue l, which may be 0, was released before it started. If that leaves a
+// key of a fair group without a leased message, the key goes first instead of waiting for all other keys again.
 func (t *Table) returnTurn(l uint32) {
 	if l == 0 {
 		return

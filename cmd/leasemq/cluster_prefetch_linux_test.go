@@ -162,7 +162,9 @@ func TestPrefetchingKeepsOrderLimitsAndRatesThroughKills(t *testing.T) {
 		leader := nodes.leader(t, 0)
 		for job := round * jobsPerRound; job < (round+1)*jobsPerRound; job++ {
 			for _, g := range prefetchGroups {
-				m := client.Message{Topic: g.name, Key: strconv.Itoa(job), OrderKey: strconv.Itoa(job % g.keys), Body: prefetchBody(job)}
+				m := client.Message{
+					Topic: g.name, Key: strconv.Itoa(job), OrderKey: strconv.Itoa(job % g.keys), Body: prefetchBody(job),
+				}
 				noError(t, producer.SendAsync(t.Context(), &m, func(_ client.SendResult, err error) {
 					if err != nil {
 						t.Error(err)
@@ -254,7 +256,8 @@ func checkStartsPerSecond(t *testing.T, lines []runLine) {
 		return most
 	}
 	most := busiestSecond(punctual)
-	t.Logf("the busiest second has %d starts, or %d with the %d late ones", most, busiestSecond(all), len(all)-len(punctual))
+	t.Logf("the busiest second has %d starts, or %d with the %d late ones",
+		most, busiestSecond(all), len(all)-len(punctual))
 	if limit := prefetchRate + prefetchWorkers*prefetchHandlers; most > limit {
 		t.Errorf("a second has %d starts, want at most %d", most, limit)
 	}
