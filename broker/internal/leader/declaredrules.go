@@ -42,7 +42,8 @@ func (dc *declarations) decideRules(o *request.Request, id uint32) {
 func (dc *declarations) workersOf(id uint32) (workers []declared.Worker) {
 	isListed := map[declared.Worker]bool{}
 	for c := range dc.claimsOf(id) {
-		if !isListed[c.rules] {
+		repeatsLast := len(workers) > 0 && workers[len(workers)-1] == c.rules // much cheaper than the hash
+		if !repeatsLast && !isListed[c.rules] {
 			workers, isListed[c.rules] = append(workers, c.rules), true
 		}
 	}
