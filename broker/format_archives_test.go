@@ -76,6 +76,7 @@ func (b *archivedBroker) wantWhole() {
 
 func (b *archivedBroker) wantNewestFormat() {
 	b.t.Helper()
+	synctest.Wait() // the start does not wait for the flush of its FORMAT record
 	if format := b.afterPowerLoss().Format(b.t); format != codec.NewestFormat {
 		b.t.Errorf("the log continues in format %d", format)
 	}
