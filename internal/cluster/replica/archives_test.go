@@ -69,13 +69,22 @@ func inNewestFormat(t *testing.T, dirs []archives.Directory) (count int) {
 	return count
 }
 
+// hasNewestFormat reports whether all nodes write the newest format, and would after a power loss. An archive of that
+// format gets no new FORMAT record, and retention may delete its own, which the snapshots replace.
+func (c archivedCluster) hasNewestFormat() bool {
+	if slices.ContainsFunc(c.nodes, func(x *node) bool { return x.format() != codec.NewestFormat }) {
+		return false
+	}
+	return c.archive.Format == codec.NewestFormat || inNewestFormat(c.t, c.afterPowerLoss()) == len(c.nodes)
+}
+
 // wantWholeCluster checks that the cluster serves all of its archive, and that all nodes continue in the newest format.
 func wantWholeCluster(t *testing.T, c archivedCluster) {
 	c.archive.WantWhole(t, c.archive.Dial(t, c.connect))
 	c.wantVoters("abc")
 	c.wantEqualNodes()
-	if count := inNewestFormat(t, c.afterPowerLoss()); count != len(c.nodes) {
-		t.Errorf("only %d nodes continue in the newest format", count)
+	if !c.hasNewestFormat() {
+		t.Error("not all nodes continue in the newest format")
 	}
 }
 
@@ -161,11 +170,7 @@ func TestEveryArchiveOpensWhole(t *testing.T) {
 				}
 			}
 			withArchive(t, a, dirs, fill, func(t *testing.T, c archivedCluster) {
-				c.eventually("all nodes have the newest format", time.Minute, func() bool {
-					isOld := func(x *node) bool { return x.format() != codec.NewestFormat } // much cheaper than a power loss
-					return c.leader() != nil && !slices.ContainsFunc(c.nodes, isOld) &&
-						inNewestFormat(t, c.afterPowerLoss()) == len(dirs)
-				})
+				c.eventually("all nodes have the newest format", time.Minute, func() bool { return c.leader() != nil && c.hasNewestFormat() })
 				for _, release := range releases { // a full disk refuses pops
 					release()
 				}
