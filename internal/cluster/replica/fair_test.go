@@ -47,8 +47,7 @@ func (c *cluster) startFairLoad() *fairLoad {
 			Heartbeat: time.Second, SessionTimeout: 6 * time.Second,
 		}) == nil
 	})
-	_, err := l.client.Subscribe(ctx, fairGroup, fairTopic, client.SubscribeOptions{})
-	must(c.t, err)
+	c.subscribe(l.client, fairGroup, fairTopic)
 	l.working.Go(func() {
 		for ; ctx.Err() == nil; time.Sleep(200 * time.Millisecond) {
 			if s, err := l.client.Register(ctx, fairGroup, client.RegisterOptions{}); err == nil {

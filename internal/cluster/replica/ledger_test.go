@@ -145,8 +145,7 @@ func (c *cluster) startLoad() *load {
 		o.BackOff, o.MaxFailures, o.MaxExpiries, o.MaxSessionLosses = client.BackOffNone, 200, 200, 200
 		o.Heartbeat, o.SessionTimeout = time.Second, 6*time.Second
 		must(c.t, l.admin.CreateGroupWith(ctx, group, o))
-		_, err := l.admin.Subscribe(ctx, group, topic, client.SubscribeOptions{})
-		must(c.t, err)
+		c.subscribe(l.admin, group, topic)
 		for range 2 {
 			cl := c.dial(c.connect)
 			l.working.Go(func() { l.work(working, cl, group) })
@@ -159,6 +158,20 @@ func (c *cluster) startLoad() *load {
 	l.startRetryLoad(sending, working)
 	l.sending.Go(func() { l.administer(sending) })
 	return l
+}
+
+// subscribe binds a group to a topic while other loads run. The nodes have the smallest buffer that the log accepts, so
+// a few pops can reserve all of it, and the leader then asks the client to try again.
+func (c *cluster) subscribe(cl *client.Client, group, topic string) {
+	c.t.Helper()
+	c.eventually("the log's buffer has room for a subscription", time.Minute, func() bool {
+		_, err := cl.Subscribe(c.t.Context(), group, topic, client.SubscribeOptions{})
+		if refusal, ok := errors.AsType[*client.StatusError](err); ok && refusal.Status == client.StatusLimitExceeded {
+			return false
+		}
+		must(c.t, err)
+		return true
+	})
 }
 
 func (l *load) stop() {

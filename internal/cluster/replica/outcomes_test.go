@@ -38,8 +38,7 @@ func (c *cluster) startOutcomes() *outcomes {
 		Invisible: time.Hour, Heartbeat: time.Second, SessionTimeout: 6 * time.Second, BackOff: client.BackOffNone,
 		MaxExpiries: 200, MaxSessionLosses: 200, Stalled: 5 * time.Second, OnStalled: client.OnStalledRelease,
 	}))
-	_, err := o.admin.Subscribe(ctx, outcomesName, outcomesName, client.SubscribeOptions{})
-	must(c.t, err)
+	c.subscribe(o.admin, outcomesName, outcomesName)
 	working, stopAll := context.WithCancel(ctx)
 	sending, stopSending := context.WithCancel(working)
 	o.stopSending, o.stopAll = stopSending, stopAll

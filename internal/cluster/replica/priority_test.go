@@ -40,9 +40,8 @@ func (c *cluster) startRankedLoad() *rankedLoad {
 	c.t.Cleanup(l.finish)
 	must(c.t, cl.CreateTopicWith(ctx, rankedTopic, client.TopicOptions{Queues: 1, Priorities: true}))
 	must(c.t, cl.CreateGroupWith(ctx, ratedGroup, client.GroupOptions{MaxRate: ratedStarts, Invisible: time.Hour}))
-	_, err := cl.Subscribe(ctx, ratedGroup, rankedTopic, client.SubscribeOptions{})
-	must(c.t, err)
-	_, err = cl.Producer(client.ProducerOptions{}).SendBatch(ctx, rankedTopic, slices.Concat(
+	c.subscribe(cl, ratedGroup, rankedTopic)
+	_, err := cl.Producer(client.ProducerOptions{}).SendBatch(ctx, rankedTopic, slices.Concat(
 		slices.Repeat([]*client.Message{{Priority: client.PriorityLow}, {}}, 20),
 		slices.Repeat([]*client.Message{{Priority: client.PriorityHigh}}, rankedHigh)))
 	must(c.t, err)

@@ -52,8 +52,7 @@ func (c *cluster) startResultLoad() *resultLoad {
 		Invisible: time.Minute, Heartbeat: time.Second, SessionTimeout: 6 * time.Second, BackOff: client.BackOffNone,
 		MaxFailures: 200, MaxExpiries: 200, MaxSessionLosses: 200,
 	}))
-	_, err := web.Subscribe(ctx, resultsName, resultsName, client.SubscribeOptions{})
-	must(c.t, err)
+	c.subscribe(web, resultsName, resultsName)
 	working, stopAll := context.WithCancel(ctx)
 	sending, stopSending := context.WithCancel(working)
 	l.stopSending, l.stopAll = stopSending, stopAll

@@ -31,8 +31,7 @@ func (l *load) startRetryLoad(sending, working context.Context) {
 		BackOff: client.BackOffFixed, BackOffMin: 5 * time.Hour, Heartbeat: time.Second, SessionTimeout: 6 * time.Second,
 		MaxFailures: 200, MaxExpiries: 200, MaxSessionLosses: 200,
 	}))
-	_, err := l.admin.Subscribe(sending, retryGroup, retryTopic, client.SubscribeOptions{})
-	must(l.t, err)
+	l.c.subscribe(l.admin, retryGroup, retryTopic)
 	worker, operator := l.c.dial(l.c.connect), l.c.dial(l.c.connect)
 	l.working.Go(func() { _ = worker.Consumer(retryGroup, retryTopic, client.ConsumerOptions{}).Run(working, r.handle) })
 	l.sending.Go(func() {

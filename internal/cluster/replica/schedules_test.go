@@ -40,8 +40,7 @@ func (c *cluster) startTickLoad(skipIfOpen bool) *tickLoad {
 		BackOff: client.BackOffNone, MaxFailures: 200, MaxExpiries: 200, MaxSessionLosses: 200,
 		Heartbeat: time.Second, SessionTimeout: 6 * time.Second,
 	}))
-	_, err := l.admin.Subscribe(ctx, tickTopic, tickTopic, client.SubscribeOptions{})
-	must(c.t, err)
+	c.subscribe(l.admin, tickTopic, tickTopic)
 	put, err := l.admin.PutSchedule(ctx, l.schedule, client.PutScheduleOptions{})
 	must(c.t, err)
 	l.first = put.Next

@@ -37,8 +37,7 @@ func (c *cluster) startUniqueLoad() (stop func()) {
 		BackOff: client.BackOffNone, MaxFailures: 200, MaxExpiries: 200, MaxSessionLosses: 200,
 		Heartbeat: time.Second, SessionTimeout: 6 * time.Second,
 	}))
-	_, err := sender.Subscribe(ctx, uniqueTopic, uniqueTopic, client.SubscribeOptions{})
-	must(c.t, err)
+	c.subscribe(sender, uniqueTopic, uniqueTopic)
 	running.Go(func() { u.produce(ctx, sender.Producer(client.ProducerOptions{})) })
 	running.Go(func() { u.work(ctx, worker) })
 	return stop
