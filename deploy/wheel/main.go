@@ -26,8 +26,8 @@ import (
 var platformTags = map[string][]string{
 	"linux/amd64":  {"manylinux_2_17_x86_64", "musllinux_1_1_x86_64"},
 	"linux/arm64":  {"manylinux_2_17_aarch64", "musllinux_1_1_aarch64"},
-	"darwin/amd64": {"macosx_12_0_x86_64"},
-	"darwin/arm64": {"macosx_12_0_arm64"},
+	"darwin/amd64": {"macosx_13_0_x86_64"},
+	"darwin/arm64": {"macosx_13_0_arm64"},
 }
 
 // licenses are the SPDX identifiers of the licenses of leasemq and of the modules in its binary.

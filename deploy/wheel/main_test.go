@@ -3,11 +3,17 @@ package main
 import (
 	"archive/zip"
 	"bytes"
+	"debug/macho"
+	"fmt"
 	"io/fs"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 
 func TestPreReleasesGetTheirPythonForm(t *testing.T) {
@@ -52,5 +58,43 @@ func TestWheelIsReproducibleAndComplete(t *testing.T) {
 	record, _ := fs.ReadFile(files, "leasemq-1.2.3.dist-info/RECORD")
 	if lines := strings.Count(string(record), "\n"); lines != len(files.File) || !bytes.Contains(record, []byte("py.typed")) {
 		t.Errorf("RECORD of %d files:\n%s", len(files.File), record)
+	}
+}
+
+// oldestMacOS returns the major version of macOS that Go's linker records as the minimum of a program.
+func oldestMacOS(t *testing.T) uint32 {
+	t.Helper()
+	testsize.NeedPrograms(t, "go")
+	dir := t.TempDir()
+	source, program := filepath.Join(dir, "main.go"), filepath.Join(dir, "program")
+	if err := os.WriteFile(source, []byte("package main\n\nfunc main() {}\n"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	compile := exec.Command("go", "build", "-o", program, source)
+	compile.Env = append(os.Environ(), "GOOS=darwin", "GOARCH=arm64", "CGO_ENABLED=0")
+	if output, err := compile.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, output)
+	}
+	file, err := macho.Open(program)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+	const buildVersionCommand, minimumOffset = 0x32, 12
+	for _, load := range file.Loads {
+		if raw := load.Raw(); file.ByteOrder.Uint32(raw) == buildVersionCommand {
+			return file.ByteOrder.Uint32(raw[minimumOffset:]) >> 16
+		}
+	}
+	t.Fatal("the program has no LC_BUILD_VERSION")
+	return 0
+}
+
+func TestTagsNameTheOldestMacOSThatGoSupports(t *testing.T) {
+	want := fmt.Sprintf("macosx_%d_0_", oldestMacOS(t))
+	for _, platform := range []string{"darwin/amd64", "darwin/arm64"} {
+		if tags := platformTags[platform]; len(tags) != 1 || !strings.HasPrefix(tags[0], want) {
+			t.Errorf("%s has the tags %q, want one that begins with %s", platform, tags, want)
+		}
 	}
 }
