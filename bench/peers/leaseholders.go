@@ -156,9 +156,9 @@ func (h *natsHolder) renew(context.Context) error { return h.held.InProgress() }
 
 func (h *natsHolder) ack(ctx context.Context) error { return h.held.DoubleAck(ctx) }
 
-// createGroup has nothing to do: RocketMQ creates a group on first use, and each receive states its lease.
-func (r *rocketRunning) createGroup(context.Context, string, leaseVariant) (addr, topic string, err error) {
-	return rocketProxy, queueName, nil
+// createGroup sets no lease, because each receive states its own.
+func (r *rocketRunning) createGroup(ctx context.Context, group string, _ leaseVariant) (addr, topic string, err error) {
+	return rocketProxy, queueName, r.addGroup(ctx, group)
 }
 
 // restart leaves the name server running.

@@ -12,10 +12,12 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/leasemq/leasemq/internal/gateway/remoting"
 )
 
 // rocketVersion is the release that is measured.
-const rocketVersion = "5.3.3"
+const rocketVersion = "5.5.1"
 
 type rocketMQ struct{}
 
@@ -58,8 +60,9 @@ func (rocketMQ) install(ctx context.Context) error { return rocketLibraries.inst
 
 // RocketMQ's processes listen at these addresses, in their own network namespace.
 const (
-	rocketNames = "127.0.0.1:9876"
-	rocketProxy = "127.0.0.1:8081"
+	rocketNames  = "127.0.0.1:9876"
+	rocketBroker = "127.0.0.1:10911"
+	rocketProxy  = "127.0.0.1:8081"
 )
 
 const rocketQueues = 8
@@ -134,7 +137,10 @@ func (rocketMQ) start(ctx context.Context, dir string, flushed bool) (_ broker, 
 	}
 	err = java(rocketProxy, rocketJVM, "org.apache.rocketmq.proxy.ProxyStartup",
 		"-n", rocketNames, "-bc", dir+"/broker.conf", "-pc", dir+"/conf/rmq-proxy.json")
-	return r, err
+	if err != nil {
+		return nil, err
+	}
+	return r, r.addGroup(ctx, rocketGroup)
 }
 
 type rocketRunning struct {
@@ -153,6 +159,28 @@ func (r *rocketRunning) stop() (err error) {
 func (r *rocketRunning) dial() (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///"+rocketProxy, grpc.WithContextDialer(r.own.dial),
 		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.ForceCodec(rawCodec{})))
+}
+
+// rocketPutGroup is the code of the request UPDATE_AND_CREATE_SUBSCRIPTIONGROUP.
+const rocketPutGroup = 200
+
+// addGroup creates a group as RocketMQ's administration tool would. The proxy refuses consumers of an unknown group.
+func (r *rocketRunning) addGroup(ctx context.Context, group string) error {
+	c, err := r.own.dial(ctx, rocketBroker)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	defer context.AfterFunc(ctx, func() { c.Close() })()
+	request := remoting.Frame{Code: rocketPutGroup, Body: fmt.Appendf(nil, `{"groupName":%q}`, group)}
+	if _, err := c.Write(request.Append(nil)); err != nil {
+		return err
+	}
+	answer, _, err := remoting.ReadHeader(c)
+	if err == nil && answer.Code != remoting.OK {
+		err = fmt.Errorf("RocketMQ: cannot create the group %s: %d %s", group, answer.Code, answer.Remark)
+	}
+	return err
 }
 
 // prepare waits until the proxy has a route to the topic. If the proxy asked the name server too early, it asks again
