@@ -7,6 +7,8 @@ const authorization = `Basic ${btoa(login)}`;
 const source = new EventSource(url, {
   fetch: (input, init) => fetch(input, { ...init, headers: { ...init.headers, authorization } }),
 });
+// The library's wait for a reconnection does not keep the process alive.
+const keepAlive = setInterval(() => {}, 60_000);
 const got = { text: "", end: null, status: null };
 source.addEventListener("output", (event) => {
   got.text += JSON.parse(event.data).text;
@@ -19,5 +21,6 @@ source.addEventListener("end", (event) => {
 });
 source.addEventListener("error", (event) => {
   got.status = event.code;
+  if (source.readyState === EventSource.CLOSED) clearInterval(keepAlive);
 });
 process.on("exit", () => console.log(JSON.stringify(got)));
