@@ -51,6 +51,20 @@ func TestPrefetchLeavesAnIdleKeyForEachJobOfOtherConsumers(t *testing.T) {
 	}
 }
 
+// Jobs without a key lie in every queue, but share one key.
+func TestKeyThatSpansQueuesCountsAsOneIdleKey(t *testing.T) {
+	const tenants, queues = 4, 8
+	f := newFairRig(t, protocol.GroupRules{}, func(*Options) {})
+	f.c = f.greeted()
+	f.sendOf(2*tenants, func(i int) string { return fmt.Sprint("tenant-", i%tenants) })
+	for queue := range uint16(queues) {
+		f.c.sendTo(queue, "a", "b")
+	}
+	_, receipts := f.c.take(f.session, 1) // the pop sorts the backlog
+	f.c.ack(f.session, receipts...)
+	f.want(f.c.bodiesOf(f.c.pop(prefetchRequest(f.session, 0, 100))))
+}
+
 func TestKeysOfReleasedPrefetchedJobsKeepTheirTurns(t *testing.T) {
 	for _, jobsEach := range []int{1, 3} {
 		t.Run(fmt.Sprint(jobsEach, " jobs per key"), func(t *testing.T) {

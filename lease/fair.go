@@ -46,16 +46,28 @@ func (t *Table) IsIdleKey(group uint32, hash uint64) bool {
 	return t.leasedOfKey(group, hash, t.keys.find(group, hash)) == 0
 }
 
-// CountIdleKeys returns how many open keyQueues of a fair group's subscription belong to keys without a leased message.
+// CountIdleKeys returns how many keys without a leased message have an open keyQueue in a fair group's subscription.
 // It counts no further than limit.
 func (t *Table) CountIdleKeys(slot uint32, limit int) (n int) {
 	for _, ci := range t.queues[slot] {
 		l := t.cursorKeys.At(t.cursors.At(ci).keys).firstOpen
 		for ; l != 0 && n < limit && t.keyQueues.At(l).rank == 0; l = t.keyQueues.At(l).nextOpen {
-			n++
+			if l == t.firstOpenOfKey(t.keyQueues.At(l).key, slot) { // a key can span several queues
+				n++
+			}
 		}
 	}
 	return n
+}
+
+// firstOpenOfKey returns the first open keyQueue that key k has in a subscription, or 0 if there is none.
+func (t *Table) firstOpenOfKey(k, slot uint32) uint32 {
+	for l := t.keys.rows.At(k).firstQueue; l != 0; l = t.keyQueues.At(l).nextOfKey {
+		if x := t.keyQueues.At(l); x.open && t.cursors.At(x.cursor).sub == slot {
+			return l
+		}
+	}
+	return 0
 }
 
 // rankOfKey returns the rank that the keyQueues of key k must have.
