@@ -198,3 +198,13 @@ func TestNoOKLeavesAboveItsGateWhenTheStoreFails(t *testing.T) {
 		t.Fatalf("status %s", a.Status)
 	}
 }
+
+// The log allocates its next segment in the background, so the store can fail between the first records of a start.
+func TestStartNamesTheCauseOfAFailedStore(t *testing.T) {
+	r := newRig(t, func(o *Options) { o.Internal.Standby = true })
+	cause := errors.New("the disk is gone")
+	r.e.node.Fail(cause)
+	if err := r.e.Lead(); !errors.Is(err, cause) {
+		t.Errorf("the error is %v", err)
+	}
+}

@@ -182,11 +182,14 @@ func (nd *Node) Start(first func()) error {
 		}
 		return err
 	}
-	if err := nd.beginFormat(isNew); err != nil {
-		return err
+	err := nd.beginFormat(isNew)
+	if err == nil {
+		nd.Hold(func(tx *journal.Tx) { err = nd.beginShard(tx) })
 	}
-	var err error
-	nd.Hold(func(tx *journal.Tx) { err = nd.beginShard(tx) })
+	if errors.Is(err, journal.ErrFailed) { // the refusal does not name the cause
+		<-nd.failed
+		return nd.Err()
+	}
 	if err != nil {
 		return err
 	}
