@@ -46,6 +46,18 @@ TESTS_OF_CHANGED_BEHAVIOR = [
 ]
 """The tests of the release that this package fails on purpose."""
 
+TESTS_OF_CHANGED_BINARY = [
+    "test_deployments.py::test_a_schedule_follows_its_task_and_not_that_of_another_program",
+    "test_deployments.py::test_a_worker_stores_the_unique_rule_of_each_task",
+    "test_deployments.py::test_a_worker_warns_if_its_task_has_two_schedules",
+    "test_rules.py::test_an_existing_group_gets_a_stricter_rule_once_and_none_that_ends_jobs",
+    "test_steps.py::test_only_the_last_try_raises_and_every_replay_raises_the_same[broker]",
+]
+"""The tests of the release that its own package fails on purpose with this binary."""
+
+TEST_OF_EQUAL_VERSIONS = "test_rules.py::test_the_durations_are_those_of_the_binary"
+"""A test of the release that requires the package to know exactly the flags of the binary."""
+
 SAMPLE_FOR_BINARY = ["test_examples.py::test_the_page_on_tasks"]
 SAMPLE_FOR_PACKAGE = ["test_inline.py", "test_hooks.py", "test_wire.py", *SAMPLE_FOR_BINARY]
 
@@ -54,6 +66,10 @@ def unpack_release(directory):
     run(["git", "-C", ROOT, "archive", "--output", directory / "release.tar", LAST_RELEASE])
     run(["tar", "-xf", "release.tar"], cwd=directory)
     (directory / "python/tests/test_released.py").unlink(missing_ok=True)  # it needs the history of the repository
+
+
+def without(*tests):
+    return [f"--deselect=tests/{name}" for name in tests]
 
 
 def run_released_tests(directory, *arguments):
@@ -69,7 +85,7 @@ def run_released_tests(directory, *arguments):
 def run_released_tests_with_this_package(directory, *arguments):
     shutil.rmtree(directory / "python/src")
     shutil.copytree(ROOT / "python/src", directory / "python/src")
-    run_released_tests(directory, *(f"--deselect=tests/{name}" for name in TESTS_OF_CHANGED_BEHAVIOR), *arguments)
+    run_released_tests(directory, *without(*TESTS_OF_CHANGED_BEHAVIOR), *arguments)
 
 
 def sample_or_all(sample):
@@ -85,7 +101,7 @@ def test_the_tests_of_the_release_pass_with_this_package(tmp_path, arguments):
 @sample_or_all(SAMPLE_FOR_BINARY)
 def test_the_released_package_works_with_this_binary(tmp_path, arguments):
     unpack_release(tmp_path)
-    run_released_tests(tmp_path, *arguments)
+    run_released_tests(tmp_path, *without(*TESTS_OF_CHANGED_BINARY, TEST_OF_EQUAL_VERSIONS), *arguments)
 
 
 @sample_or_all(SAMPLE_FOR_BINARY)
@@ -107,4 +123,4 @@ def test_this_package_works_with_the_released_broker_and_binary(tmp_path, monkey
         assert sender.status(done).state == "done"
         assert "division by zero" in broker.run("message", "show", dead.id)
 
-    run_released_tests_with_this_package(tmp_path, *arguments)
+    run_released_tests_with_this_package(tmp_path, *without(TEST_OF_EQUAL_VERSIONS), *arguments)
