@@ -99,14 +99,14 @@ def check_language(language: str, work: Path) -> bool:
     java += ["--add-opens=java.base/java.nio=ALL-UNNAMED", "-cp", f"{INSTALLED}/{language}/*"]  # 4.7.1 needs the access
     command = {
         "java": [*java, HERE / "Checks.java"],
-        "spring": [*java, HERE / "SpringChecks.java"],
+        "spring": [*java, HERE / "checks/SpringChecks.java"],
         "python": [sys.executable, HERE / "checks.py"],
         "node": ["node", HERE / "checks.js"],
         "classic47": [*java, HERE / "classic/Checks.java"],
         "classic49": [*java, "-Dtls.enable=true", HERE / "classic/Checks.java"],
         "classic53": [*java, "-Drocketmq.serialize.type=ROCKETMQ", HERE / "classic/Checks.java"],  # binary headers
-        "starter": [*java, HERE / "classic/StarterChecks.java"],
-        "stream": [*java, HERE / "classic/StreamChecks.java"],
+        "starter": [*java, HERE / "classic/checks/StarterChecks.java"],
+        "stream": [*java, HERE / "classic/checks/StreamChecks.java"],
         "go": [INSTALLED / "go/checks", "-test.parallel=16"],
     }[language]
     env = os.environ | {
