@@ -147,7 +147,7 @@ const immediateMoves = 2
 
 // settle lets each attempt succeed until all jobs have ended, and returns the result of the trial.
 func (l *ledger) settle() (r result) {
-	poll(func(ctx context.Context) bool {
+	poll(maxSettleTime, func(ctx context.Context) bool {
 		r.Stranded = 0
 		for _, j := range l.jobs {
 			if !l.hasEnded(ctx, j) {

@@ -26,7 +26,7 @@ const (
 	maxRounds = 3
 	// startInterval spreads the starts of trials, which need most of their CPU time then.
 	startInterval = 400 * time.Millisecond
-	maxTrialTime  = 8 * time.Minute
+	maxTrialTime  = 10 * time.Minute
 )
 
 // pairing names the versions of a trial.

@@ -17,8 +17,13 @@ import (
 // trialEnv holds the trialSpec of a process that runs one trial. That process is the first of its namespaces.
 const trialEnv = "HANDOVERS_TRIAL"
 
-// maxWait limits each wait of a trial. It is longer than the wait after a job's fourth interruption.
-const maxWait = 100 * time.Second
+const (
+	// maxWait limits each wait during an event. It is longer than the wait after a job's fourth interruption.
+	maxWait = 100 * time.Second
+	// maxSettleTime limits the wait for the end of all jobs. Ten deploys interrupt a job up to six times, and the job
+	// then waits for up to 256 s.
+	maxSettleTime = 270 * time.Second
+)
 
 type trialSpec struct {
 	Cell     cell
@@ -85,9 +90,9 @@ func must(err error) {
 	}
 }
 
-// poll reports whether isTrue has returned true within maxWait.
-func poll(isTrue func(context.Context) bool) bool {
-	ctx, cancel := context.WithTimeout(context.Background(), maxWait)
+// poll reports whether isTrue has returned true within limit.
+func poll(limit time.Duration, isTrue func(context.Context) bool) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	for !isTrue(ctx) {
 		if ctx.Err() != nil {
@@ -98,9 +103,9 @@ func poll(isTrue func(context.Context) bool) bool {
 	return true
 }
 
-// await is like poll, but aborts the trial if the time runs out.
+// await is like poll, but aborts the trial after maxWait.
 func await(what string, isTrue func(context.Context) bool) {
-	if !poll(isTrue) {
+	if !poll(maxWait, isTrue) {
 		abort("waited %v for %s", maxWait, what)
 	}
 }
