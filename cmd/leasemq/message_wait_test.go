@@ -26,8 +26,8 @@ func answerJobs(t *testing.T, c *client.Client) (stop func()) {
 				d.Emit([]byte("kept"))
 				d.Emit(make([]byte, client.MaxOutputBytes))
 			case "stream":
-				d.Emit([]byte("caf\xc3")) // the first byte of an é
-				time.Sleep(time.Second)
+				d.Emit([]byte("caf\xc3"))            // the first byte of an é
+				time.Sleep(firstHoldupCheck * 3 / 2) // that check must not meet the postponement
 				d.Emit([]byte("\xa9"))
 				if d.Attempt == 1 {
 					return client.ErrPostpone(time.Second)
