@@ -38,7 +38,8 @@ func TestLongBatchesAreFullAndKeepTheirPrefetchedMessages(t *testing.T) {
 				s := newBatchStage(t, b, ConsumerOptions{Batch: x.batch, Workers: x.workers}, func() { time.Sleep(x.call) })
 				defer s.finish()
 				const rounds = 20
-				s.serve(time.Second, quickBacklog) // the average size of a batch still grows
+				// If a partial batch ends first, the average size of a batch needs up to 4 s to reach the limit.
+				s.serve(8*time.Second, quickBacklog)
 				before := s.stats()
 				s.serve(rounds*x.call, quickBacklog)
 				after := s.stats()
