@@ -87,8 +87,9 @@ func publishedScenario() leaseScenario {
 			faultAfter: thrice(2 * s), watchFor: 90 * s, heapBytes: 2 << 30,
 		}}},
 		{stagger: 12 * s, rows: []leaseRow{{
-			id: "restart", title: "The broker restarts", fault: restartBroker, runTime: 20 * s,
-			faultAfter: thrice(3 * s), watchFor: 60 * s,
+			// RocketMQ saves its offsets every 5 s, so the result of an earlier kill would depend on that timer.
+			id: "restart", title: "The broker restarts", fault: restartBroker, runTime: 25 * s,
+			faultAfter: thrice(7 * s), watchFor: 60 * s,
 		}}},
 	}}
 }
