@@ -145,10 +145,7 @@ func TestChangelogDescribesEveryRelease(t *testing.T) {
 // The manual describes one version. An example may name that version in full, as the tag of an image does.
 func TestOnlyPagesOnVersionsNameARelease(t *testing.T) {
 	t.Parallel()
-	exempt := []string{
-		"docs/reference/versions.md", "docs/reference/file-formats.md",
-		"docs/benchmarks.md", // it names the version that was measured
-	}
+	exempt := []string{"docs/reference/versions.md", "docs/reference/file-formats.md"}
 	// A quantity matches with its context, as in "0.7 s", "0.5 to 3 ms" and "sleep(0.3)".
 	number := regexp.MustCompile(`(\w\()?(\d+\.\d+)[\d.]*(%|\s*(?:s|ms|µs|seconds|MiB|MB|to \d+)\b)?`)
 	known := releases(t)
