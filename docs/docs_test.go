@@ -145,7 +145,10 @@ func TestChangelogDescribesEveryRelease(t *testing.T) {
 // The manual describes one version. An example may name that version in full, as the tag of an image does.
 func TestOnlyPagesOnVersionsNameARelease(t *testing.T) {
 	t.Parallel()
-	exempt := []string{"docs/reference/versions.md", "docs/reference/file-formats.md"}
+	exempt := []string{
+		"docs/reference/versions.md", "docs/reference/file-formats.md",
+		"docs/benchmarks.md", // its latencies, such as 0.11, look like versions
+	}
 	// A quantity matches with its context, as in "0.7 s", "0.5 to 3 ms" and "sleep(0.3)".
 	number := regexp.MustCompile(`(\w\()?(\d+\.\d+)[\d.]*(%|\s*(?:s|ms|µs|seconds|MiB|MB|to \d+)\b)?`)
 	known := releases(t)
