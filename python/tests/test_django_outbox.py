@@ -220,7 +220,7 @@ def test_an_order_is_approved_after_its_key_has_expired_and_the_leader_has_chang
         sender = stack.enter_context(leasemq.Sender(addr, timeout=PATIENCE))
 
         def send_younger_key():
-            return sender.send("django-default", "", unique_key="younger", delay="1d")
+            return sender.send("django-default", "", unique_key="younger")
 
         send_younger_key()
         wait_for(lambda: not send_younger_key().duplicate, "the expiry of the keys")
