@@ -50,6 +50,24 @@ def test_a_dial_that_hangs_is_replaced(network):
     assert network.connect(*[HANGS] * 7, NEARBY) == 7 * 0.05 + NEARBY
 
 
+def test_a_dial_that_hangs_does_not_slow_down_another_sender(network, monkeypatch):
+    network.connect(NEARBY)
+
+    def dial_while_another_sender_connects(*_):
+        monkeypatch.setattr(socket, "create_connection", network._dial)
+        assert network.connect(HANGS, NEARBY) == 0.05 + NEARBY
+
+    monkeypatch.setattr(socket, "create_connection", dial_while_another_sender_connects)
+    ENDPOINT.connect(10)
+
+
+def test_the_round_trip_is_forgotten_after_a_failure(network):
+    network.connect(NEARBY)
+    with pytest.raises(TimeoutError):
+        network.connect(HANGS)
+    assert network.connect(0.6) == 0.6
+
+
 def test_a_long_round_trip_takes_one_dial(network):
     for _ in range(2):
         assert network.connect(0.6) == 0.6

@@ -23,7 +23,8 @@ _NO_SUCH_NAME = (socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NON
 _QUICK_DIAL_SECONDS, _QUICK_PHASE_SECONDS = 0.05, 0.4
 _SLOW_DIAL_SECONDS = 1.0  # after this time the kernel would send its request again too
 
-_round_trips: dict[Endpoint, float] = {}  # the seconds that the latest dial took, if it succeeded
+# The seconds that the latest dial took, if it succeeded. All connections of the process share them.
+_round_trips: dict[Endpoint, float] = {}
 
 
 class Endpoint(NamedTuple):
@@ -47,8 +48,15 @@ class Endpoint(NamedTuple):
         """
         if not self.ip:
             return socket.create_connection((self.host, self.port), timeout)
+        try:
+            return self._dial_repeatedly(timeout)
+        except OSError:
+            _round_trips.pop(self, None)
+            raise
+
+    def _dial_repeatedly(self, timeout: float) -> socket.socket:
         deadline, left = time.monotonic() + timeout, timeout
-        limits = _dial_limits(_round_trips.pop(self, None))
+        limits = _dial_limits(_round_trips.get(self))
         lookup: concurrent.futures.Future[list[Endpoint]] | None = None
         while True:
             began, limit = time.monotonic(), min(next(limits), left)
