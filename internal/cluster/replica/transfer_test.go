@@ -28,7 +28,7 @@ func TestFailedTransferIsReported(t *testing.T) {
 		within time.Duration
 	}{
 		{"is too far behind", func(s *story, next *node) { next.stalled.Store(true); s.fill(100) }, time.Second},
-		{"is sick", func(s *story, next *node) { next.stalled.Store(true); s.fill(10) }, 4 * time.Second},
+		{"is sick", func(s *story, next *node) { next.stalled.Store(true); s.send("early") }, 4 * time.Second},
 		{"is unreachable", func(s *story, next *node) { s.net.isolate(next) }, 1500 * time.Millisecond},
 		{"has not caught up within 5s", func(s *story, next *node) { s.net.loseEntries(next); s.send("early") }, 6 * time.Second},
 	} {
