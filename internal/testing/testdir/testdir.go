@@ -4,6 +4,7 @@ package testdir
 
 import (
 	"os"
+	"sync"
 	"testing"
 
 	"github.com/leasemq/leasemq/internal/testing/testsize"
@@ -14,6 +15,11 @@ const (
 	memoryDir = "/dev/shm"
 	// minFreeBytes rules out the small memoryDir of a container, on which a broker would refuse sends.
 	minFreeBytes = 2 << 30
+)
+
+var (
+	mu      sync.Mutex
+	created = map[testing.TB][]string{} // the directories in memoryDir of each running test
 )
 
 // New is like t.TempDir, but places the directory in memory if the machine has a file system with room for it there.
@@ -32,10 +38,25 @@ func New(t testing.TB) string {
 	if err != nil {
 		return t.TempDir()
 	}
-	t.Cleanup(func() {
+	mu.Lock()
+	defer mu.Unlock()
+	// As with t.TempDir, the first call's cleanup removes all directories. A server that moves to a later one is thus
+	// stopped before its files disappear.
+	if created[t] == nil {
+		t.Cleanup(func() { removeAll(t) })
+	}
+	created[t] = append(created[t], dir)
+	return dir
+}
+
+func removeAll(t testing.TB) {
+	mu.Lock()
+	dirs := created[t]
+	delete(created, t)
+	mu.Unlock()
+	for _, dir := range dirs {
 		if err := os.RemoveAll(dir); err != nil {
 			t.Error(err)
 		}
-	})
-	return dir
+	}
 }
