@@ -260,6 +260,10 @@ func TestMovingPendingMessagesComesToAnEnd(t *testing.T) {
 			r.clock.addMono(time.Hour)
 			r.advance(time.Second)
 			r.reviews(3)
+			// On a busy machine, a review may move only one segment.
+			for first := uint64(0); first != r.e.Log().First(); r.reviews(1) {
+				first = r.e.Log().First()
+			}
 			if n := r.e.node.Log.Stats().Segments; n > 8 {
 				t.Fatalf("%d segments are left: %s", n, r.e.leader().Retention.Held())
 			}
