@@ -115,10 +115,18 @@ func openTab(t *testing.T, url string) *tab {
 		t.Fatal(err)
 	}
 	b := &tab{t: t, ctx: ctx}
-	b.run(chromedp.Navigate(url))
-	b.until(`document.readyState === "complete" && document.title !== "leasemq"`)
-	b.do(`addEventListener("securitypolicyviolation", (e) => { throw new Error("the policy forbids " + e.blockedURI + " " + e.sample); })`)
+	b.load(url)
 	return b
+}
+
+// load replaces the page by the console at url. Navigate alone can return before that, because it takes a call of
+// history.replaceState in the old page for the end of the navigation.
+func (b *tab) load(url string) {
+	b.t.Helper()
+	b.do("window.old = true")
+	b.run(chromedp.Navigate(url))
+	b.until(`!window.old && document.readyState === "complete" && document.title !== "leasemq"`)
+	b.do(`addEventListener("securitypolicyviolation", (e) => { throw new Error("the policy forbids " + e.blockedURI + " " + e.sample); })`)
 }
 
 // try runs an action in the tab.
@@ -171,12 +179,15 @@ func (b *tab) do(statement string) {
 }
 
 // until waits until an expression is true in the page. The page may be loaded again meanwhile: the browser then refuses
-// what it was asked about the old one, which would end a chromedp.Poll.
+// what it was asked about the old one, and the expression throws while the new one lacks its elements. Either would end a
+// chromedp.Poll.
 func (b *tab) until(expression string) {
 	b.t.Helper()
 	for end := time.Now().Add(consoletest.Patience); ; time.Sleep(20 * time.Millisecond) {
 		isTrue, err := try(b, chromedp.Evaluate[bool]("!!("+expression+")"))
-		if _, refused := errors.AsType[*cdproto.Error](err); err != nil && !refused {
+		_, refused := errors.AsType[*cdproto.Error](err)
+		_, threw := errors.AsType[*chromedp.ExceptionError](err)
+		if err != nil && !refused && !threw {
 			b.t.Fatalf("%s: %v", expression, err)
 		}
 		if isTrue {

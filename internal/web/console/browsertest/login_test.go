@@ -7,8 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chromedp/chromedp"
-
 	"github.com/leasemq/leasemq/client/admin"
 )
 
@@ -85,9 +83,9 @@ func logInToBoth(t *testing.T, first, second string) *tab {
 	t.Helper()
 	b := openTab(t, first)
 	b.logIn("ada", "s3cret")
-	b.run(chromedp.Navigate(second))
+	b.load(second)
 	b.logIn("guest", "gu3st")
-	b.run(chromedp.Navigate(first))
+	b.load(first)
 	b.until(`document.getElementById("login") || !document.getElementById("logout").hidden`)
 	if text := eval[string](b, "document.body.innerText"); !strings.Contains(text, "log out ada") {
 		t.Fatalf("the second login has ended the first:\n%s", text)
