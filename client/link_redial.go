@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"runtime"
@@ -32,7 +33,7 @@ const (
 // redialer tells a dial that hangs from a long round trip, because firewalls and proxies limit the rate of a client's
 // dials. It is safe for concurrent use.
 type redialer struct {
-	roundTrip atomic.Int64 // the nanoseconds that the latest successful dial took, or 0
+	roundTrip atomic.Int64 // of the latest successful dial, in nanoseconds, or 0
 	yield     func()       // nil means runtime.Gosched
 }
 
@@ -87,7 +88,9 @@ func (d *redialer) dial(ctx context.Context, dial dialFunc, addr string) (net.Co
 	dials.Wait()
 	r := <-first
 	if r.err == nil {
-		d.roundTrip.Store(max(int64(r.took), 1)) // a coarse clock can measure 0
+		// The dial's duration includes the wait for CPU time, which is long while a process starts. A coarse clock can
+		// also measure 0.
+		d.roundTrip.Store(int64(cmp.Or(kernelRoundTrip(r.conn), r.took, 1)))
 	}
 	return r.conn, r.err
 }

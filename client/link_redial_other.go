@@ -1,0 +1,11 @@
+//go:build !linux
+
+package client
+
+import (
+	"net"
+	"time"
+)
+
+// kernelRoundTrip returns 0, which means that the round trip is unknown.
+func kernelRoundTrip(net.Conn) time.Duration { return 0 }
