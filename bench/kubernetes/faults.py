@@ -202,4 +202,5 @@ def kills() -> None:
             print(f"  {KILLS} jobs moved after {waits[KILLS // 2]:.2f} s in the median, and {waits[-1]:.2f} s at most")
             expect(2 * int(throttled) > int(periods), "the broker was not busy")
             late = [wait for wait in waits if wait > SESSION_TIMEOUT_SECONDS / 2]
+            # One run in about 60 has a kill that leaves no will. docs/reference/delivery.md names the cause.
             expect(not late, f"these jobs waited for the session timeout: {late}")

@@ -55,6 +55,7 @@ func (c *Conn) Deposit(stream io.Writer, deposit []byte) (err error) {
 //
 // The new deposit sends that segment, because a cork holds only the last one. One system call carries both frames, and
 // only when the socket has room for both. While Replace waits for that room, the current deposit stays the last frame.
+// A kill inside the call can still leave the revocation as the last frame.
 func (c *Conn) Replace(stream io.Writer, revocation, deposit []byte) error {
 	c.noteEscape()
 	c.revokes.Store(true)
