@@ -172,10 +172,19 @@ func eval[T any](b *tab, expression string) T {
 	return value
 }
 
-// do runs a statement in the page.
+// do runs a statement in the page. If the page is loaded again meanwhile, as it can be after any of its own requests, the
+// statement's effects are lost with the old page, and the browser's refusal is no failure.
 func (b *tab) do(statement string) {
 	b.t.Helper()
-	eval[chromedp.Void](b, statement)
+	if _, err := try(b, chromedp.Evaluate[chromedp.Void](statement)); err != nil && !isRefusal(err) {
+		b.t.Fatalf("%s: %v", statement, err)
+	}
+}
+
+// isRefusal reports whether err comes from the browser, and not from the page's script.
+func isRefusal(err error) bool {
+	_, ok := errors.AsType[*cdproto.Error](err)
+	return ok
 }
 
 // until waits until an expression is true in the page. The page may be loaded again meanwhile: the browser then refuses
@@ -185,9 +194,7 @@ func (b *tab) until(expression string) {
 	b.t.Helper()
 	for end := time.Now().Add(consoletest.Patience); ; time.Sleep(20 * time.Millisecond) {
 		isTrue, err := try(b, chromedp.Evaluate[bool]("!!("+expression+")"))
-		_, refused := errors.AsType[*cdproto.Error](err)
-		_, threw := errors.AsType[*chromedp.ExceptionError](err)
-		if err != nil && !refused && !threw {
+		if _, threw := errors.AsType[*chromedp.ExceptionError](err); err != nil && !isRefusal(err) && !threw {
 			b.t.Fatalf("%s: %v", expression, err)
 		}
 		if isTrue {
