@@ -310,14 +310,14 @@ func TestAnswersThatWaitForTheirTurn(t *testing.T) {
 // Later clients rely on these answers when they meet this release.
 func TestHelloChoosesTheNewestCommonVersion(t *testing.T) {
 	r := newRig(t, nil)
-	for _, newest := range []uint8{1, 2, 255} {
+	for _, newest := range []uint8{1, 2, 3, 255} {
 		c := r.dial()
 		var hello protocol.HelloAnswer
 		c.ok(protocol.OpHello, 0, &protocol.HelloRequest{MinVersion: 1, MaxVersion: newest}, &hello)
-		if hello.Version != min(newest, 2) {
+		if hello.Version != min(newest, 3) {
 			t.Errorf("the versions 1 to %d get version %d", newest, hello.Version)
 		}
 		c.sendBodies("jobs", "job")
 	}
-	r.dial().wantRefusal(protocol.OpHello, &protocol.HelloRequest{MinVersion: 3, MaxVersion: 255}, protocol.Unsupported, "this broker speaks 1 to 2")
+	r.dial().wantRefusal(protocol.OpHello, &protocol.HelloRequest{MinVersion: 4, MaxVersion: 255}, protocol.Unsupported, "this broker speaks 1 to 3")
 }

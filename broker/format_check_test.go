@@ -121,7 +121,7 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 			return 9
 		}
 		return 5
-	case codec.TypeKeyRate, codec.TypeOtherSites:
+	case codec.TypeKeyRate, codec.TypeOtherSites, codec.TypeSources:
 		return 15
 	case codec.TypeFilter, codec.TypeKeyLimit, codec.TypeGrantByKey:
 		return 5
@@ -213,6 +213,8 @@ func rowVersion(kind codec.RowKind) uint32 {
 		return 12
 	case kind == codec.RowKeyRecord:
 		return 13
+	case kind == codec.RowCheckpointSums, kind == codec.RowKeyRate, kind == codec.RowOtherSites, kind == codec.RowSources:
+		return 15
 	}
 	return newestFormat
 }

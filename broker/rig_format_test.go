@@ -79,7 +79,7 @@ func formatIn(t testing.TB, path string) uint32 {
 }
 
 // newestFormat is the format version of new segments and snapshots.
-const newestFormat = 15
+const newestFormat = 16
 
 // snapshotFormat takes a snapshot and says which format version it has.
 func (r *rig) snapshotFormat() uint32 {

@@ -21,7 +21,7 @@ var goldenSegments = [...]string{
 	1: "testdata/segment.hex", 2: "testdata/segment2.hex", 3: "testdata/segment3.hex", 4: "testdata/segment4.hex",
 	5: "testdata/segment5.hex", 6: "testdata/segment6.hex", 7: "testdata/segment7.hex", 9: "testdata/segment9.hex",
 	10: "testdata/segment10.hex", 11: "testdata/segment11.hex", 12: "testdata/segment12.hex", 13: "testdata/segment13.hex",
-	14: "testdata/segment14.hex", 15: "testdata/segment15.hex",
+	14: "testdata/segment14.hex", 15: "testdata/segment15.hex", 16: "testdata/segment16.hex",
 }
 
 // goldenRecords are the records of the segment in testdata, by position.

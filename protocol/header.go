@@ -32,7 +32,7 @@ const (
 	// Version is the version in every frame header, and the oldest protocol version that HELLO can choose.
 	Version uint8 = 1
 	// NewestVersion is the newest protocol version that HELLO can choose.
-	NewestVersion uint8 = 2
+	NewestVersion uint8 = 3
 )
 
 const (

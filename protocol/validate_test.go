@@ -26,7 +26,7 @@ func wantValid(t *testing.T, what string, v validator) {
 func TestValidateHello(t *testing.T) {
 	wantValid(t, "hello", &HelloRequest{MinVersion: 1, MaxVersion: 9})
 	wantRefusal(t, "versions turned round", &HelloRequest{MinVersion: 2, MaxVersion: 1}, Invalid, 0)
-	wantRefusal(t, "too new", &HelloRequest{MinVersion: 3, MaxVersion: 4}, Unsupported, 2)
+	wantRefusal(t, "too new", &HelloRequest{MinVersion: 4, MaxVersion: 5}, Unsupported, 3)
 	wantRefusal(t, "no client id", &HelloRequest{MinVersion: 1, MaxVersion: 1, Connection: 1}, Invalid, 0)
 	wantRefusal(t, "too old", &HelloRequest{}, Unsupported, 2)
 	wantRefusal(t, "auth", &HelloRequest{MinVersion: 1, MaxVersion: 1, Auth: []byte("x")}, Unsupported, 0)

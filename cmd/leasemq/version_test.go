@@ -21,7 +21,7 @@ func TestVersionSaysWhatItReadsAndWrites(t *testing.T) {
 		if v["version"] != project.Version() {
 			t.Errorf("the version is %v, want %s", v["version"], project.Version())
 		}
-		if format, _ := v["cluster_format"].(map[string]any); format["reads_from"] != 8.0 || format["writes"] != 15.0 {
+		if format, _ := v["cluster_format"].(map[string]any); format["reads_from"] != 8.0 || format["writes"] != 16.0 {
 			t.Errorf("the format of a cluster is %v", format)
 		}
 		b := newBroker(t)
