@@ -28,7 +28,7 @@ func TestValidateHello(t *testing.T) {
 	wantRefusal(t, "versions turned round", &HelloRequest{MinVersion: 2, MaxVersion: 1}, Invalid, 0)
 	wantRefusal(t, "too new", &HelloRequest{MinVersion: 4, MaxVersion: 5}, Unsupported, 3)
 	wantRefusal(t, "no client id", &HelloRequest{MinVersion: 1, MaxVersion: 1, Connection: 1}, Invalid, 0)
-	wantRefusal(t, "too old", &HelloRequest{}, Unsupported, 2)
+	wantRefusal(t, "too old", &HelloRequest{}, Unsupported, 3)
 	wantRefusal(t, "auth", &HelloRequest{MinVersion: 1, MaxVersion: 1, Auth: []byte("x")}, Unsupported, 0)
 }
 
