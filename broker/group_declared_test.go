@@ -19,7 +19,7 @@ import (
 type deployment struct {
 	*rig
 	c       *conn
-	running map[uint64]*protocol.DeclareRequest // nil for a worker of version 0.11
+	running map[uint64]*protocol.DeclareRequest // nil for a script, which declares nothing
 	started int
 }
 
@@ -143,7 +143,7 @@ func TestACanaryLoosensNothingAndADeployAndItsRollbackApply(t *testing.T) {
 	f := newDeployment(t, nil)
 	old := f.start(f.version(strictVersion))
 	canary := f.start(f.version(looseVersion))
-	if got := f.declare(canary, f.running[canary]).Overrides; len(got) != 4 {
+	if got := f.declare(canary, f.running[canary]).Overrides; len(got) != 3 {
 		t.Errorf("the canary is told of these overrides: %+v", got)
 	}
 	f.settle()
@@ -175,15 +175,33 @@ func TestARestartOfAllWorkersRemovesNothingWithinTheSessionTimeout(t *testing.T)
 	f.want("later", bareVersion)
 }
 
-func TestNothingIsLoosenedOrRemovedBesideAWorkerOfVersion011(t *testing.T) {
+func TestAScriptDoesNotDelayADeploy(t *testing.T) {
 	t.Parallel()
 	f := newDeployment(t, nil)
-	f.stop(f.start(f.version(strictVersion)))
-	old := f.start(nil)
+	old := f.start(f.version(strictVersion))
+	f.start(nil)
 	f.start(f.version(bareVersion))
-	f.wait(time.Minute)
-	f.want("beside the old worker", strictVersion)
 	f.stop(old)
+	f.wait(deployTimeout / 2)
+	f.stop(f.start(nil))
+	f.wait(deployTimeout/2 + time.Second)
+	f.want("beside the scripts", bareVersion)
+}
+
+func TestNothingIsLoosenedOrRemovedBesideAWorkerThatANewLeaderHasYetToHear(t *testing.T) {
+	t.Parallel()
+	f := newDeployment(t, nil)
+	unheard, other := f.start(f.version(strictVersion)), f.start(f.version(bareVersion))
+	f.start(nil)
+	f.again(func(when string) {
+		f.c = f.dialWithFeatures()
+		f.declare(other, f.running[other])
+		f.wait(time.Minute)
+		f.want("beside the worker, "+when, strictVersion)
+	})
+	f.stop(unheard)
+	f.wait(deployTimeout - time.Second)
+	f.want("while the worker may restart", strictVersion)
 	f.settle()
 	f.want("after it", bareVersion)
 }
@@ -198,37 +216,6 @@ func TestAfterATimeWithoutWorkersTheFirstToStartRemovesNothingAtOnce(t *testing.
 	f.want("while other workers may start", declaredValues{bareVersion.rate, bareVersion.failures, strictVersion.unique, strictVersion.every})
 	f.settle()
 	f.want("later", bareVersion)
-}
-
-func TestAWorkerOfVersion011InAnotherGroupKeepsTheRulesOfItsTasks(t *testing.T) {
-	t.Parallel()
-	f := newDeployment(t, nil)
-	f.stop(f.start(f.version(strictVersion)))
-	join := func(group string) uint64 {
-		f.c.createGroup(group, protocol.GroupRules{SessionTimeoutMs: uint32(3 * deployTimeout.Milliseconds())})
-		session := f.c.register(group, "w").Session
-		f.c.pop(popRequest(session, "jobs", 1))
-		f.running[session] = nil
-		return session
-	}
-	join("audit") // has no tasks, so it keeps nothing
-	old := join("old")
-	f.c.declare(old, "t")
-	f.start(f.version(bareVersion))
-	kept := declaredValues{bareVersion.rate, bareVersion.failures, strictVersion.unique, strictVersion.every}
-	f.wait(2 * time.Minute)
-	f.want("beside the old worker", kept)
-
-	f.restartBroker(f.sessions(), func() {})
-	f.wait(2 * deployTimeout)
-	f.want("while the old worker may reconnect", kept)
-	f.c.declare(old, "t")
-	f.wait(2 * time.Minute)
-	f.stop(old)
-	f.wait(3*deployTimeout - time.Second)
-	f.want("while the old worker may restart", kept)
-	f.wait(4 * deployTimeout)
-	f.want("after it", bareVersion)
 }
 
 func TestAWorkerGetsItsStricterLimitWhenNoMemoryIsLeftForItsDeclaration(t *testing.T) {
@@ -341,10 +328,12 @@ func TestAnOperatorsValuesStayUntilTheyAreHandedBack(t *testing.T) {
 	f.want("once they are handed back", strictVersion)
 }
 
-func TestADeclarationWithoutTheRightToManageChangesNothing(t *testing.T) {
+func TestADeclarationChangesNothingWithoutTheRightToConsumeAllTopicsOfTheGroup(t *testing.T) {
 	t.Parallel()
 	f := newDeployment(t, nil)
 	f.stop(f.start(f.version(strictVersion)))
+	f.c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "secrets", Queues: 1}, nil)
+	f.c.ok(protocol.OpSubscribe, 0, &protocol.SubscribeRequest{Group: "g", Topic: "secrets"}, nil)
 	f.c.addUser("root")
 	f.as("root").addUser("worker", "consume group:g", "consume topic:jobs")
 	f.c = f.as("worker")
@@ -366,7 +355,7 @@ func TestADeclarationWithoutTheRightToManageChangesNothing(t *testing.T) {
 	}
 }
 
-func TestAThousandWorkersThatStartTogetherAppendOnlyForTheFirst(t *testing.T) {
+func TestAThousandWorkersThatStartTogetherAppendOnlyThatTheyAreWorkers(t *testing.T) {
 	t.Parallel()
 	f := newDeployment(t, unverified)
 	d := f.version(strictVersion)
@@ -385,8 +374,10 @@ func TestAThousandWorkersThatStartTogetherAppendOnlyForTheFirst(t *testing.T) {
 	for _, session := range sessions {
 		f.declare(0, d)
 		f.declare(session, d)
+		f.declare(session, d)
 	}
-	if n := appended() - before; n != 0 {
+	const workerRecordBytes = 80
+	if n := appended() - before; n != 1000*workerRecordBytes {
 		t.Errorf("the declarations have appended %d bytes", n)
 	}
 	f.want("afterwards", strictVersion)

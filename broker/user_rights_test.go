@@ -140,6 +140,7 @@ func TestRightsOfEveryRequest(t *testing.T) {
 		protocol.OpListBlockedKeys: {&protocol.ListBlockedKeysRequest{Max: 1, Group: "billing"}, "look group:billing"},
 		protocol.OpListKeys:        {&protocol.NameRequest{Name: "billing"}, "look group:billing"},
 		protocol.OpPutRules:        {&protocol.PutRulesRequest{Name: "billing"}, "manage group:billing"},
+		protocol.OpKeepFilter:      {&protocol.KeepFilterRequest{Group: "billing", Topic: "orders"}, "manage group:billing"},
 		protocol.OpHandBack:        {&protocol.HandBackRequest{Subject: protocol.SubjectRules, Group: "billing"}, "manage group:billing"},
 		protocol.OpShowSources:     {&protocol.NameRequest{Name: "billing"}, "look group:billing"},
 		protocol.OpStateRules:      {&protocol.GroupRequest{Name: "billing"}, "consume group:billing"},

@@ -3,14 +3,11 @@ package client
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
-	"log/slog"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -18,7 +15,7 @@ import (
 // and gives the session the declared timeout, and then for its session. The broker keeps declarations in memory, so they are
 // repeated after a restart or a change of leader.
 
-// redeclareInterval is how often a session repeats a declaration that the broker has refused, as during an upgrade.
+// redeclareInterval is how often a session repeats a declaration that the broker has refused.
 const redeclareInterval = 10 * time.Second
 
 // DeclaredTask is a task that a consumer can run; see ConsumerOptions.Tasks.
@@ -49,13 +46,10 @@ func (k *Consumer) declaration(session uint64) *protocol.DeclareRequest {
 func (r *consumerRun) announce(ctx context.Context, isFirst bool) error {
 	d := r.k.declaration(0)
 	err := r.k.client.admin(ctx, protocol.OpDeclare, d.Validate(), d, new(protocol.DeclareAnswer))
-	if errors.Is(err, ErrUnsupported) {
-		err = r.k.client.storeDeclaration(ctx, r.log, d)
-	}
 	switch {
 	case errors.Is(err, ErrGroupNotFound) && !d.Create: // the registration says what to do
 		return nil
-	case errors.Is(err, ErrNotAllowed) && !isFirst: // a worker that has begun goes on, whatever was changed meanwhile
+	case (errors.Is(err, ErrNotAllowed) || isFilterConflict(err)) && !isFirst: // a worker that has begun goes on, whatever was changed meanwhile
 		return nil
 	}
 	return err
@@ -120,78 +114,27 @@ func (k *Consumer) declareTasks(s *Session) error {
 	return k.client.admin(s.ctx, protocol.OpDeclareTasks, r.Validate(), &r, nil)
 }
 
-// storeDeclaration serves a broker of version 0.11, and a cluster that still has such a node. It applies the stricter limits
-// and stores the unique rules and schedules, as a worker of that version does, but removes nothing.
-func (c *Client) storeDeclaration(ctx context.Context, log *slog.Logger, d *protocol.DeclareRequest) error {
-	stated, _ := protocol.RulesOf(d.Rules)
-	profile, _ := protocol.RulesOf(d.Profile)
-	if stated.MaxTotalMs = 0; d.MinTotalMs > profile.MaxTotalMs { // that version only ever raises the limit
-		stated.MaxTotalMs = d.MinTotalMs
-	}
-	if stated != (protocol.GroupRules{}) {
-		if err := c.putGroup(ctx, protocol.OpStateRules, d.Group, stated); err != nil {
-			return err
-		}
-	}
-	rules := slices.DeleteFunc(slices.Clone(d.Tasks), func(r protocol.UniqueRule) bool { return !r.Declared })
-	key := sha256.Sum256(d.Append(nil))
-	if _, done := c.declared.Load(key); done || len(rules)+len(d.Schedules) == 0 {
-		return nil
-	}
-	c.CreateTopicWith(ctx, d.Topic, TopicOptions{Queues: newTopicQueues, Priorities: d.Priorities}) // the next requests say what is wrong
-	if err := c.storeUniqueRules(ctx, d.Topic, rules); err != nil {
-		return err
-	}
-	for _, s := range d.Schedules {
-		switch err := c.storeSchedule(ctx, s); {
-		case errors.Is(err, ErrInvalid), ctx.Err() != nil:
-			return err
-		case err != nil:
-			log.Error("cannot put a schedule; it is missing or stays as it was", "schedule", s.Name, "error", err)
-		}
-	}
-	c.declared.Store(key, true)
-	return nil
-}
+// ownFailureLimitVersion is the first version of the protocol whose brokers apply the limit on failures that a session states.
+const ownFailureLimitVersion = 3
 
-// storeUniqueRules looks first, because a user who may only consume is not allowed to change the topic.
-func (c *Client) storeUniqueRules(ctx context.Context, topic string, rules []protocol.UniqueRule) error {
-	if len(rules) == 0 {
-		return nil
-	}
-	var has protocol.ListUniqueRulesAnswer
-	if err := c.admin(ctx, protocol.OpListUniqueRules, nil, &protocol.NameRequest{Name: topic}, &has); err != nil {
-		return err
-	}
-	rules = slices.DeleteFunc(rules, func(r protocol.UniqueRule) bool {
-		got := has.Of(r.Tag)
-		return got.Until == r.Until && (got.ForMs == r.ForMs || got.Tag == "" && r.ForMs == 0)
-	})
-	for part := range slices.Chunk(rules, protocol.MaxPutUniqueRules) {
-		if err := c.admin(ctx, protocol.OpPutUniqueRules, nil, &protocol.PutUniqueRulesRequest{Topic: topic, Rules: part}, nil); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (c *Client) storeSchedule(ctx context.Context, s protocol.TaskSchedule) error {
-	stored, err := c.Schedules(ctx, "")
+// limitOnFailures asks for the limit that applies to the failed attempts of the session: the one that its consumer states,
+// unless an operator has set the rule, or else that of the group.
+func (s *Session) limitOnFailures(ctx context.Context) (uint8, error) {
+	rules, err := s.client.groupRules(ctx, s.group)
 	if err != nil {
-		return err
+		return 0, err
 	}
-	task, names := s.Name, protocol.ScheduleNames(s.Name, s.Topic)
-	if i := slices.IndexFunc(stored, func(x ScheduleInfo) bool {
-		return x.Message.Topic == s.Topic && (x.Name == task || x.Declared && x.Message.Tag == task)
-	}); i >= 0 {
-		if s.Name = stored[i].Name; !s.StatesSkipIfOpen {
-			s.SkipIfOpen = stored[i].SkipIfOpen
-		}
-	} else if slices.ContainsFunc(stored, func(x ScheduleInfo) bool { return x.Name == task }) {
-		s.Name = names[1]
+	var stated protocol.GroupRules
+	if r := s.run.Load(); r != nil {
+		stated, _ = protocol.RulesOf(r.k.stated.Rules)
 	}
-	if s.Message, err = codec.WithProgram(s.Message); err != nil {
-		return err
+	if stated.MaxFailures == 0 || stated.MaxFailures == rules.MaxFailures || s.client.link.limits.Load().version < ownFailureLimitVersion {
+		return rules.MaxFailures, nil
 	}
-	return c.admin(ctx, protocol.OpPutSchedule, nil, &s.Schedule, new(protocol.PutScheduleAnswer))
+	var a protocol.ShowSourcesAnswer
+	err = s.client.admin(ctx, protocol.OpShowSources, nil, &protocol.NameRequest{Name: s.group}, &a)
+	if slices.Contains(a.Rules, protocol.RuleSource{Number: protocol.RuleWithFlag("max-failures").Number, Source: protocol.SourceOperator}) {
+		return rules.MaxFailures, nil
+	}
+	return stated.MaxFailures, err
 }

@@ -293,7 +293,7 @@ func (s *Session) maxFailures(maxAge time.Duration) int {
 func (s *Session) askForMaxFailures() {
 	ctx, cancel := context.WithTimeout(s.ctx, time.Second)
 	defer cancel()
-	rules, err := s.client.groupRules(ctx, s.group)
+	limit, err := s.limitOnFailures(ctx)
 
 	l := &s.failureLimit
 	l.mu.Lock()
@@ -301,10 +301,10 @@ func (s *Session) askForMaxFailures() {
 	switch {
 	case err != nil:
 		l.refused = errors.Is(err, ErrNotAllowed)
-	case rules.MaxFailures == math.MaxUint8:
+	case limit == math.MaxUint8:
 		l.value = 0
 	default:
-		l.value = int(rules.MaxFailures)
+		l.value = int(limit)
 	}
 	close(l.asking)
 	l.asking, l.askedAt = nil, time.Now()

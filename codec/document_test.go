@@ -55,6 +55,7 @@ var documented = []struct {
 	{name: "SESSION_END, type 65", value: SessionEnd{}},
 	{name: "SESSION_OWNER, type 66; row 20, SESSION_OWNER", value: SessionOwner{}},
 	{name: "SOURCES, type 135; row 135, SOURCES", value: Sources{}},
+	{name: "WORKER, type 154; row 154, WORKER", value: Worker{}},
 	{name: "STATED_RULES, type 130; row 130, STATED_RULES", value: StatedRules{}},
 	{name: "SHARDS, type 122; row 122, SHARDS", value: Shards{}},
 	{name: "JOIN, type 67", value: Join{}},

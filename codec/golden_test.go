@@ -281,6 +281,7 @@ func vectors() []vector {
 		}),
 		stateVector("SHARDS", &Shards{SinceMs: 0x0102030405060708, Name: []byte("a"), Members: []ShardMember{{[]byte("a")}, {[]byte("bc")}}}),
 		stateVector("SOURCES", &Sources{Group: 0x01020304, Topic: 5, Entries: []SourceEntry{{22, 4, 9}, {22, SourceOverriddenValue, 3}}}),
+		stateVector("WORKER", &Worker{Session: 0x0102030405060708, MaxFailures: 3}),
 		stateVector("STATED_RULES", &StatedRules{Group: 0x01020304, Rules: []Rule{{15, true, 1}, {28, true, 30<<32 | 60_000}}}),
 		stateVector("SESSION_OWNER", &SessionOwner{Session: 0x0102030405060708, User: 0x11121314}),
 		stateVector("row USERS", &UsersRow{NextUser: 0x01020304}),

@@ -1,9 +1,6 @@
 package codec
 
-// KeyPeriodFormat is the first format in which the rate of a key can have a period other than a second.
-const KeyPeriodFormat = 15
-
-// TypeKeyRate sets the limits of a single key whose rate has such a period.
+// TypeKeyRate sets the limits of a single key whose rate has a period other than a second.
 const TypeKeyRate Type = 140
 
 // RowKeyRate is a KeyRate that is in force. It takes the place of a RowKeyLimit.

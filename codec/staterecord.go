@@ -145,6 +145,8 @@ func NewStateRecord(t Type) StateRecord {
 		return new(KeyRate)
 	case TypeSources:
 		return new(Sources)
+	case TypeWorker:
+		return new(Worker)
 	case TypeKeyLimit:
 		return new(KeyLimit)
 	case TypeSchedule:

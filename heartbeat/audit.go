@@ -46,6 +46,9 @@ func (r *Registry) Hash() uint64 {
 		}
 		put(s.id, uint64(r.groups.At(s.group).id)<<32|uint64(s.owner), uint64(s.heartbeatMs)<<32|uint64(s.timeoutMs), ended, uint64(s.cause), uint64(s.endedMs))
 		_, _ = h.Write(s.nonce[:])
+		if w, ok := s.worker(); ok {
+			_, _ = h.Write(w.Append(nil))
+		}
 		for _, text := range [...]*text{&s.consumer, &s.info} {
 			put(uint64(text.n)) // the length keeps adjacent strings apart
 			_, _ = h.Write(text.b[:text.n])

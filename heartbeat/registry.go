@@ -77,6 +77,8 @@ type session struct {
 	// The timings that REGISTER returned. A change of the group's rules affects only later sessions.
 	heartbeatMs, timeoutMs uint32
 	owner                  uint32 // user id; 0 if the broker had no users when the session started
+	isWorker               bool
+	maxFailures            uint8 // the limit that a worker has stated, or 0
 	consumer               text
 	info                   text
 }

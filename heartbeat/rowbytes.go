@@ -10,7 +10,7 @@ var (
 	groupRowBytes = codec.RowBytes(&codec.GroupRulesRow{
 		Rules: make([]codec.Rule, len(protocol.Rules)), Totals: make([]codec.EarlierTotal, maxTotals), Name: make([]byte, protocol.MaxWireNameBytes),
 	}) + codec.RowBytes(&codec.StatedRules{Rules: make([]codec.Rule, MaxStated)})
-	sessionRowBytes = codec.RowBytes(&codec.SessionRow{}) + codec.RowBytes(&codec.SessionOwner{})
+	sessionRowBytes = codec.RowBytes(&codec.SessionRow{}) + codec.RowBytes(&codec.SessionOwner{}) + codec.RowBytes(&codec.Worker{})
 )
 
 // RowBytes returns an upper bound for the size of the registry's snapshot rows, in constant time.

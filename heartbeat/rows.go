@@ -37,7 +37,8 @@ func (r *Registry) Thaw() {
 func (v *View) SessionID(slot uint32) uint64 { return v.sessions.At(slot).id }
 
 // Rows calls emit with each snapshot row: first the groups by id, then the ended sessions in the order in which they
-// ended, then the live sessions by id, and finally the sessions' owners. It stops at emit's first error.
+// ended, then the live sessions by id, and finally the sessions' owners and the workers. It stops at emit's
+// first error.
 func (v *View) Rows(emit func(kind codec.RowKind, row []byte) error) error {
 	var b []byte
 	for _, i := range sortedSlots(v.groups, func(g *group) uint64 { return uint64(g.id) }) {
@@ -66,7 +67,10 @@ func (v *View) Rows(emit func(kind codec.RowKind, row []byte) error) error {
 			return err
 		}
 	}
-	return v.ownerRows(emit)
+	if err := v.ownerRows(emit); err != nil {
+		return err
+	}
+	return v.workerRows(emit)
 }
 
 // ownerRows emits a row for each session that has an owner, in order of session id.

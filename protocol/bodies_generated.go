@@ -1364,6 +1364,21 @@ func (m *JoinTopicRequest) Decode(b []byte) error {
 }
 
 // Append appends the encoded body to dst.
+func (m *KeepFilterRequest) Append(dst []byte) []byte {
+	dst = appendShort(dst, m.Group)
+	dst = appendShort(dst, m.Topic)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *KeepFilterRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "KEEP_FILTER request"}
+	r.text("group", MaxWireNameBytes, &m.Group)
+	r.text("topic", MaxWireNameBytes, &m.Topic)
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
 func (m *KeyQueuesAnswer) Append(dst []byte) []byte {
 	dst = appendU16(dst, m.Queues)
 	return dst

@@ -105,6 +105,7 @@ const (
 	OpPutRules    Opcode = 0x49
 	OpHandBack    Opcode = 0x4a
 	OpShowSources Opcode = 0x4b
+	OpKeepFilter  Opcode = 0x4f
 
 	OpDeclareTasks Opcode = 0x78
 	OpListTasks    Opcode = 0x79

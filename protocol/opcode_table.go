@@ -136,6 +136,7 @@ var opcodeTable = [256]opcodeRow{
 	OpDeclare:     {name: "DECLARE", traits: writes | ofSession | repeatable | unthrottled | listAnswer},
 	OpPutRules:    {name: "PUT_RULES", traits: writes, action: "group update"},
 	OpHandBack:    {name: "HAND_BACK", traits: writes | repeatable, action: "group update"},
+	OpKeepFilter:  {name: "KEEP_FILTER", traits: writes | repeatable, action: "group filter"},
 	OpShowSources: {name: "SHOW_SOURCES", traits: repeatable},
 
 	OpShowShards: {name: "SHOW_SHARDS", traits: repeatable},

@@ -50,7 +50,7 @@ func TestRowsOfOpcodesAreConsistent(t *testing.T) {
 	idempotent := []Opcode{
 		OpRegister, OpUnregister, OpPop, OpAck, OpChangeInvisible, OpCheckpoint, OpJoinTopic, OpGiveUpQueues,
 		OpCommitOffset, OpFail, OpFinish, OpRetryDead, OpDropDead, OpChangeOpen, OpBeginBackup, OpStep, OpSignal,
-		OpStateRules, OpDeclare, OpHandBack,
+		OpStateRules, OpDeclare, OpHandBack, OpKeepFilter,
 		OpPutUniqueRules,
 		OpSetShards,
 	}

@@ -35,7 +35,7 @@ func bodies() []Body {
 		&ListLeasesRequest{}, &ListLeasesAnswer{}, &ChangeLeaseRequest{}, &ChangeLeaseAnswer{}, &LeaseChanged{},
 		&ListHiddenAnswer{},
 		&DeclareTasksRequest{}, &ListTasksRequest{}, &ListTasksAnswer{},
-		&DeclareRequest{}, &DeclareAnswer{}, &PutRulesRequest{}, &HandBackRequest{}, &ShowSourcesAnswer{},
+		&DeclareRequest{}, &DeclareAnswer{}, &PutRulesRequest{}, &HandBackRequest{}, &KeepFilterRequest{}, &ShowSourcesAnswer{},
 		&FailRequest{},
 		&ShowShardsAnswer{}, &SetShardsRequest{},
 		&ShowOutboxAnswer{}, &ListMembersAnswer{}, &ChangeClusterRequest{},

@@ -7,7 +7,7 @@ type Source uint8
 
 // The values of Source.
 const (
-	// SourceStored is a value from before version 0.12, or from the profile of a command. It stays until a worker states
+	// SourceStored is a value from before version 0.12, or from the profile of a command. It applies unless a worker states
 	// another.
 	SourceStored     Source = 0
 	SourceDefault    Source = 1
@@ -60,6 +60,16 @@ func (m *PutRulesRequest) Rules() (named, all GroupRules, err error) {
 func (m *PutRulesRequest) Validate() error {
 	_, _, err := m.Rules()
 	return cmp.Or(CheckExistingName("group", m.Name), err)
+}
+
+// KeepFilterRequest makes the filter of a group on a topic the operator's, without naming its tags. The answer has no body.
+//
+//wire:layout "KEEP_FILTER request" Group:name Topic:name
+type KeepFilterRequest struct{ Group, Topic string }
+
+// Validate checks the names. The error is a *RequestError.
+func (m *KeepFilterRequest) Validate() error {
+	return cmp.Or(CheckExistingName("group", m.Group), CheckExistingName("topic", m.Topic))
 }
 
 // Subject is the kind of setting that a HAND_BACK names.

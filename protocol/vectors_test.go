@@ -697,6 +697,8 @@ func vectors() []vector {
 		answer("PUT_RULES", OpPutRules, nil),
 		request("HAND_BACK", OpHandBack, &HandBackRequest{Subject: SubjectRules, Rules: 1 << 15, Group: "billing"}),
 		answer("HAND_BACK", OpHandBack, nil),
+		request("KEEP_FILTER", OpKeepFilter, &KeepFilterRequest{Group: "billing", Topic: "orders"}),
+		answer("KEEP_FILTER", OpKeepFilter, nil),
 		request("SHOW_SOURCES", OpShowSources, &NameRequest{Name: "billing"}),
 		answer("SHOW_SOURCES", OpShowSources, &ShowSourcesAnswer{Rules: []RuleSource{{15, SourceOperator}}, Topics: []string{"orders"}}),
 		request("SHOW_SHARDS", OpShowShards, nil),

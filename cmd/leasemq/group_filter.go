@@ -36,16 +36,19 @@ type filterLine struct {
 
 func (a *app) groupFilter() *cobra.Command {
 	var topic string
-	var all, show, yes, handBack bool
+	var all, show, yes, keep, handBack bool
 	var o client.FilterOptions
 	c := &cobra.Command{
-		Use: "filter NAME --topic T [--tag TAG ... | --all | --hand-back]", Short: "Show or change a group's tag filter for a topic",
+		Use: "filter NAME --topic T [--tag TAG ... | --all | --keep | --hand-back]", Short: "Show or change a group's tag filter for a topic",
 		Args: oneName("group"),
 		Long: `Shows or changes the tag filter with which a group reads a topic.
 
 Workers add the tags that they name, and postpone a job whose tag they lack. Only this command removes
 a tag: change the filter, and then deploy the workers without it. Once you have set the filter, a worker
 with a further tag waits until you add that tag, or until --hand-back lets workers add tags again.
+
+A worker that names no tag does not start while the filter is one that other consumers have set. Use
+--all if it should get every message, or --keep to make that filter yours.
 
 The gateway refuses RocketMQ consumers unless they ask for exactly the filter's tags. Always change
 the filter first, and then deploy them. New messages wait meanwhile.
@@ -79,6 +82,14 @@ It reports how many tags it could not name.`,
 					return a.done("updated", "group", args[0])
 				})(command, args)
 			}
+			if keep {
+				return a.asks(func(ctx context.Context, c *client.Client, args []string) error {
+					if err := plumbing.KeepFilter(ctx, c, args[0], topic); err != nil {
+						return err
+					}
+					return a.done("updated", "group", args[0])
+				})(command, args)
+			}
 			if show {
 				return a.asks(func(ctx context.Context, c *client.Client, args []string) error {
 					return a.showFilter(ctx, c, args[0], topic)
@@ -95,9 +106,10 @@ It reports how many tags it could not name.`,
 	flags.BoolVar(&all, "all", false, "remove the filter and deliver every message")
 	flags.BoolVar(&o.DryRun, "dry-run", false, "print the effect without changing anything")
 	flags.BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
+	flags.BoolVar(&keep, "keep", false, "keep the filter as it is, also for workers that name no tag")
 	flags.BoolVar(&handBack, "hand-back", false, "let workers add their tags again")
 	for _, other := range []string{"tag", "all", "dry-run"} {
-		c.MarkFlagsMutuallyExclusive("hand-back", other)
+		c.MarkFlagsMutuallyExclusive("hand-back", "keep", other)
 	}
 	c.MarkFlagRequired("topic")
 	return c

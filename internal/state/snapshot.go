@@ -261,6 +261,12 @@ func (l *Loader) loadRow(kind codec.RowKind, b []byte) error {
 			return err
 		}
 		return l.st.Sessions.LoadOwner(&r)
+	case codec.RowWorker:
+		var r codec.Worker
+		if err := r.Decode(b); err != nil {
+			return err
+		}
+		return l.st.Sessions.SetWorker(&r)
 	case codec.RowFormerTopic:
 		var r codec.FormerTopicRow
 		if err := r.Decode(b); err != nil {

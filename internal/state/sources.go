@@ -9,6 +9,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // Sources is the part of the state that SOURCES records change: who has set the rules and the filters of each group. The
@@ -24,9 +25,18 @@ type sourcesKey struct{ group, topic uint32 }
 // OfRules returns the entries about the rules of a group, which the caller must not change.
 func (s *Sources) OfRules(group uint32) []codec.SourceEntry { return s.entries[sourcesKey{group, 0}] }
 
+// OfFilter returns the source of a group's filter on a topic: SourceOperator, SourceWorkers if consumers have set it, or
+// SourceStored if that is unknown.
+func (s *Sources) OfFilter(group, topic uint32) protocol.Source {
+	if entries := s.entries[sourcesKey{group, topic}]; len(entries) > 0 {
+		return protocol.Source(entries[0].Kind)
+	}
+	return protocol.SourceStored
+}
+
 // IsOperatorsFilter reports whether an operator has set the filter of a group on a topic.
 func (s *Sources) IsOperatorsFilter(group, topic uint32) bool {
-	return len(s.entries[sourcesKey{group, topic}]) > 0
+	return s.OfFilter(group, topic) == protocol.SourceOperator
 }
 
 // setSources applies a SOURCES record, or loads its row.

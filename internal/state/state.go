@@ -276,6 +276,8 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 		return st.Sessions.SetStated(r)
 	case *codec.Sources:
 		return st.setSources(r)
+	case *codec.Worker:
+		return st.Sessions.SetWorker(r)
 	case *codec.SessionOwner:
 		st.Sessions.Owner(r)
 	case *codec.User:

@@ -14,7 +14,7 @@ import (
 // Claim is a value that a session declares.
 type Claim[T any] struct {
 	Value T
-	// MayChange says that the session's user may manage the setting. Any other claim can only keep the current value.
+	// MayChange says that the session's user may change the setting. Any other claim can only keep the current value.
 	MayChange bool
 }
 

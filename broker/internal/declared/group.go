@@ -1,15 +1,27 @@
 package declared
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// maxRemembered is how many stated values, and how many overridden ones, a group remembers of one limit.
-const maxRemembered = 8
+// These limits keep the SOURCES record of a group small. They apply to each setting.
+const (
+	maxRemembered = 8 // stated values, and overridden ones
+	maxTopics     = 4
+)
+
+// Topic identifies a topic by its name, because a worker can declare before its topic exists.
+type Topic uint64
+
+// NoTopic stands for the topic of a value whose workers are not known. It never has workers, so the value stays until a
+// worker states the rule again.
+const NoTopic Topic = 0
+
+// TopicNamed returns the Topic with a name.
+func TopicNamed(name string) Topic { return Topic(codec.TagHash(name)) }
 
 // Group is the rules of a group, and where they come from. Its methods never change a slice in place.
 type Group struct {
@@ -20,56 +32,121 @@ type Group struct {
 
 // origin is what a group knows about one setting.
 type origin struct {
+	// source is that of the current value. It stays SourceOperator while a worker states a stricter limit.
 	source protocol.Source
-	named  uint64 // the operator's value, with SourceOperator
+	// base is the value that the setting has unless workers state or need another.
+	base sourcedValue
+	// topics has some of the topics whose workers state the setting, or were the last to state it.
+	topics []Topic
 	// stated has the values of a limit that workers state, or were the last to state. When an operator sets the limit,
 	// they become overridden, which tells them from a value that the code states later.
 	stated, overridden []uint64
+}
+
+type sourcedValue struct {
+	source protocol.Source
+	value  uint64
+}
+
+var defaultRules = enforced(protocol.GroupRules{}.WithDefaults(), 0)
+
+func (s *setting) byDefault() sourcedValue {
+	return sourcedValue{protocol.SourceDefault, s.value(&defaultRules)}
+}
+
+// enforced returns rules in which each limit on attempts that is not in force is unlimited.
+func enforced(rules protocol.GroupRules, inForce protocol.RuleSet) protocol.GroupRules {
+	for i := range protocol.Rules {
+		if x := &protocol.Rules[i]; x.Named && !inForce.Has(x.Number) {
+			x.Set(&rules, x.Unlimited)
+		}
+	}
+	return rules
 }
 
 // NewGroup returns a group whose rules are all defaults, until Name says otherwise.
 func NewGroup(rules protocol.GroupRules) Group {
 	g := Group{Rules: rules}
 	for i := range settings {
-		g.origins[settings[i].Number].source = protocol.SourceDefault
+		s := &settings[i]
+		g.origins[s.Number] = origin{source: protocol.SourceDefault, base: s.byDefault()}
 	}
 	return g
 }
 
 // Load returns a group with the stored rules and entries. inForce has the limits on attempts that are enforced.
 func Load(rules protocol.GroupRules, inForce protocol.RuleSet, entries []codec.SourceEntry) Group {
-	g := Group{Rules: rules}
-	for i := range protocol.Rules {
-		if x := &protocol.Rules[i]; x.Named && !inForce.Has(x.Number) {
-			x.Set(&g.Rules, x.Unlimited)
+	g := Group{Rules: enforced(rules, inForce)}
+	var hasBase protocol.RuleSet
+	for _, x := range entries {
+		switch o := &g.origins[int(x.Number)%len(g.origins)]; {
+		case x.Kind == codec.SourceStatedValue:
+			o.stated = append(o.stated, x.Value)
+		case x.Kind == codec.SourceOverriddenValue:
+			o.overridden = append(o.overridden, x.Value)
+		case x.Kind == codec.SourceStatingTopic:
+			o.topics = append(o.topics, Topic(x.Value))
+		case x.Kind >= codec.SourceBase:
+			o.base = sourcedValue{protocol.Source(x.Kind - codec.SourceBase), x.Value}
+			hasBase |= 1 << x.Number
+		default: // precedes the entry with the base
+			o.source, o.base.value = protocol.Source(x.Kind), x.Value
 		}
 	}
-	for _, x := range entries {
-		switch o := &g.origins[int(x.Number)%len(g.origins)]; x.Kind {
-		case codec.SourceStatedValue:
-			o.stated = append(o.stated, x.Value)
-		case codec.SourceOverriddenValue:
-			o.overridden = append(o.overridden, x.Value)
-		default:
-			o.source, o.named = protocol.Source(x.Kind), x.Value
+	for i := range settings {
+		if s := &settings[i]; !hasBase.Has(s.Number) {
+			g.implyBase(s)
 		}
 	}
 	return g
 }
 
-// Entries returns what Load needs besides the rules.
-func (g *Group) Entries() (entries []codec.SourceEntry) {
+// implyBase completes a setting that has no stored base. If its value comes from workers, it dates from format 15.
+func (g *Group) implyBase(s *setting) {
+	o := &g.origins[s.Number]
+	switch o.source {
+	case protocol.SourceOperator:
+		o.base.source = o.source
+	case protocol.SourceDefault, protocol.SourceWorkers:
+		o.base = s.byDefault()
+	default:
+		o.base = sourcedValue{o.source, s.value(&g.Rules)}
+	}
+	if g.sourceOf(s) == protocol.SourceWorkers {
+		o.topics = []Topic{NoTopic}
+	}
+}
+
+// Entries returns what Load needs besides the rules, as far as a format can store it.
+func (g *Group) Entries(format uint32) (entries []codec.SourceEntry) {
 	for number, o := range g.origins {
+		s := settingNumbered[number]
+		if s == nil {
+			continue
+		}
 		add := func(kind uint8, values ...uint64) {
 			for _, v := range values {
-				entries = append(entries, codec.SourceEntry{Number: uint8(number), Kind: kind, Value: v})
+				entries = append(entries, codec.SourceEntry{Number: s.Number, Kind: kind, Value: v})
 			}
 		}
-		if o.source != protocol.SourceStored {
-			add(uint8(o.source), o.named)
+		switch o.source {
+		case protocol.SourceStored:
+		case protocol.SourceOperator:
+			add(uint8(o.source), o.base.value)
+		default:
+			add(uint8(o.source), 0)
 		}
 		add(codec.SourceStatedValue, o.stated...)
 		add(codec.SourceOverriddenValue, o.overridden...)
+		if format < codec.WorkersFormat {
+			continue
+		}
+		if o.base != (sourcedValue{o.source, s.value(&g.Rules)}) {
+			add(codec.SourceBase+uint8(o.base.source), o.base.value)
+		}
+		for _, topic := range o.topics {
+			add(codec.SourceStatingTopic, uint64(topic))
+		}
 	}
 	return entries
 }
@@ -88,24 +165,35 @@ func (g *Group) Sources() (list []protocol.RuleSource) {
 
 func (g *Group) sourceOf(s *setting) protocol.Source {
 	o := &g.origins[s.Number]
-	if o.source == protocol.SourceOperator && s.value(&g.Rules) != o.named {
+	if o.source == protocol.SourceOperator && s.value(&g.Rules) != o.base.value {
 		return protocol.SourceWorkers // the code has newly stated a stricter value
 	}
 	return o.source
 }
 
+// IsSetByOperator reports whether the stored entries of a group say that an operator has set the rule with a number.
+func IsSetByOperator(entries []codec.SourceEntry, number uint8) bool {
+	return slices.ContainsFunc(entries, func(x codec.SourceEntry) bool {
+		return x.Number == number && x.Kind == uint8(protocol.SourceOperator)
+	})
+}
+
 // Name notes that a request has given some rules their current values. Those in named become the operator's, and the others
-// in set stay until a worker states another value.
+// in set apply unless a worker states another value.
 func (g *Group) Name(named, set protocol.RuleSet) {
 	for i := range settings {
-		switch s, o := &settings[i], &g.origins[settings[i].Number]; {
+		s, o := &settings[i], &g.origins[settings[i].Number]
+		next := origin{source: protocol.SourceStored, stated: o.stated}
+		switch {
 		case s.isIn(named):
 			older := slices.DeleteFunc(slices.Clone(o.overridden), func(v uint64) bool { return slices.Contains(o.stated, v) })
 			all := append(older, o.stated...)
-			o.source, o.named, o.overridden = protocol.SourceOperator, s.value(&g.Rules), all[max(len(all)-maxRemembered, 0):]
-		case s.isIn(set):
-			*o = origin{source: protocol.SourceStored, stated: o.stated}
+			next.source, next.overridden = protocol.SourceOperator, all[max(len(all)-maxRemembered, 0):]
+		case !s.isIn(set):
+			continue
 		}
+		next.base = sourcedValue{next.source, s.value(&g.Rules)}
+		*o = next
 	}
 }
 
@@ -113,12 +201,15 @@ func (g *Group) Name(named, set protocol.RuleSet) {
 func (g *Group) HandBack(set protocol.RuleSet) {
 	for i := range settings {
 		s, o := &settings[i], &g.origins[settings[i].Number]
-		switch source := g.sourceOf(s); {
-		case !s.isIn(set):
-		case source == protocol.SourceOperator, source == protocol.SourceStored:
-			*o = origin{source: protocol.SourceHandedBack, stated: o.stated}
-		default:
-			*o = origin{source: source, stated: o.stated}
+		if !s.isIn(set) {
+			continue
+		}
+		o.source, o.overridden = g.sourceOf(s), nil
+		if o.base.source == protocol.SourceOperator || o.base.source == protocol.SourceStored {
+			if o.source == o.base.source {
+				o.source = protocol.SourceHandedBack
+			}
+			o.base.source = protocol.SourceHandedBack
 		}
 	}
 }
@@ -132,181 +223,3 @@ func (g *Group) Update(before *Group) (update protocol.GroupRules) {
 	}
 	return update
 }
-
-// Worker is what a session declares about the rules of its group.
-type Worker struct {
-	// Stated has the rules that the code sets one by one. Both it and Profile are as in an update.
-	Stated, Profile protocol.GroupRules
-	// Needs has the least values that the retries and timeouts of the tasks need. A stated value overrides them.
-	Needs     protocol.GroupRules
-	MayChange bool // see Claim
-}
-
-// needs returns the least value of a setting that the worker's tasks need.
-func (w *Worker) needs(s *setting) (v uint64, ok bool) {
-	if _, isStated := s.statedIn(&w.Stated); isStated {
-		return 0, false
-	}
-	return s.statedIn(&w.Needs)
-}
-
-// Decide returns the group as it must be while the given workers run. hasUnknown says that there is a further session, whose
-// declaration is not known.
-func (g Group) Decide(workers []Worker, hasUnknown bool) Group {
-	next := g
-	var isStated protocol.RuleSet
-	for i := range settings {
-		if s := &settings[i]; next.decide(s, workers, hasUnknown) {
-			isStated |= 1 << s.Number
-		}
-	}
-	for _, b := range bounds {
-		next.keepBound(b, isStated, &g.Rules)
-	}
-	next.Rules.Fair = next.Rules.Fair && !next.Rules.Ordered // order is stricter than fairness, and excludes it
-	if next.Rules.Validate() != nil {                        // an assigned group has no limits
-		return g
-	}
-	return next
-}
-
-// decide sets one setting, and reports whether a worker has stated its value.
-func (g *Group) decide(s *setting, workers []Worker, hasUnknown bool) (isStated bool) {
-	o, current := &g.origins[s.Number], s.value(&g.Rules)
-	var stated, profiles, needs []Claim[uint64]
-	for i := range workers {
-		w := &workers[i]
-		if v, ok := s.statedIn(&w.Stated); ok {
-			stated = append(stated, Claim[uint64]{v, w.MayChange})
-		}
-		if v, ok := s.statedIn(&w.Profile); ok && w.MayChange {
-			profiles = append(profiles, Claim[uint64]{v, true})
-		}
-		if v, ok := w.needs(s); ok {
-			needs = append(needs, Claim[uint64]{v, w.MayChange})
-		}
-	}
-	if s.isLimit && len(stated) > 0 {
-		o.remember(s, stated, hasUnknown)
-	}
-	if o.source == protocol.SourceOperator {
-		if s.isLimit {
-			keepsStricter := hasUnknown || len(stated) == 0 // silence loosens nothing
-			fresh := slices.DeleteFunc(stated, func(c Claim[uint64]) bool { return slices.Contains(o.overridden, c.Value) })
-			s.set(&g.Rules, Choose(current, append(fresh, Claim[uint64]{o.named, true}), keepsStricter, s.safer))
-		}
-		return false
-	}
-
-	source, base := o.source, []Claim[uint64]{{current, true}}
-	switch isFree := source != protocol.SourceStored && source != protocol.SourceWorkers; {
-	case slices.ContainsFunc(stated, func(c Claim[uint64]) bool { return c.MayChange }):
-		source, base, isStated = protocol.SourceWorkers, nil, true
-	case isFree && len(profiles) > 0:
-		source, base = protocol.SourceProfile, profiles
-	}
-	claims := slices.Concat(base, stated, needs)
-	v := Choose(current, claims, hasUnknown || s.onlyGrows, s.safer)
-	s.set(&g.Rules, v)
-	has := func(claims []Claim[uint64]) bool { return slices.Contains(claims, Claim[uint64]{v, true}) }
-	switch {
-	case has(base):
-		o.source = source
-	case has(stated), has(needs):
-		o.source = protocol.SourceWorkers
-	}
-	return isStated
-}
-
-// remember notes the values of a limit that workers state.
-func (o *origin) remember(s *setting, stated []Claim[uint64], hasUnknown bool) {
-	var values []uint64
-	if hasUnknown {
-		values = slices.Clone(o.stated)
-	}
-	for _, c := range stated {
-		values = append(values, c.Value)
-	}
-	slices.SortFunc(values, func(a, b uint64) int { return s.safer(b, a) })
-	values = slices.Compact(values)
-	o.stated = values[:min(len(values), maxRemembered)]
-}
-
-// keepBound adjusts one of two rules that conflict. The rule with the weaker source yields, and otherwise the higher one,
-// so that no job ends sooner.
-func (g *Group) keepBound(b bound, isStated protocol.RuleSet, before *protocol.GroupRules) {
-	const isLeftOpen = 0
-	strength := func(x *protocol.Rule) int {
-		switch source := g.origins[x.Number].source; {
-		case source == protocol.SourceOperator:
-			return 3
-		case isStated.Has(x.Number):
-			return 2
-		case source == protocol.SourceWorkers, source == protocol.SourceStored:
-			return 1
-		}
-		return isLeftOpen
-	}
-	low, high, margin := b.low.Get(&g.Rules), b.high.Get(&g.Rules), uint64(1)
-	if min(strength(b.low), strength(b.high)) == isLeftOpen {
-		margin = b.margin
-	}
-	switch {
-	case high == 0, low*margin <= high, low == b.low.Get(before) && high == b.high.Get(before):
-	case strength(b.low) < strength(b.high):
-		b.low.Set(&g.Rules, max(high/margin, b.low.Least))
-	default:
-		b.high.Set(&g.Rules, min(low*margin, b.high.Most))
-	}
-}
-
-// NewLimits returns the limits and orders of stated that are stricter than those of the group, unless an operator has
-// overridden them. A worker must not run without them.
-func (g *Group) NewLimits(stated *protocol.GroupRules) (update protocol.GroupRules) {
-	for i := range settings {
-		s, o := &settings[i], &g.origins[settings[i].Number]
-		v, ok := s.statedIn(stated)
-		if ok && s.isLimit && s.safer(v, s.value(&g.Rules)) > 0 && !slices.Contains(o.overridden, v) {
-			s.addTo(&update, v)
-		}
-	}
-	update.Fair = update.Fair && !g.Rules.Ordered
-	update.Unfair = update.Ordered && g.Rules.Fair
-	return update
-}
-
-// Overrides returns the parts of a worker's declaration that the group does not have.
-func (g *Group) Overrides(w *Worker, name string) (list []protocol.Override) {
-	for i := range settings {
-		s := &settings[i]
-		current := s.value(&g.Rules)
-		v, ok := s.statedIn(&w.Stated)
-		declared, isStatedValue := s.text(v), ok && v == current
-		if least, needs := s.statedIn(&w.Needs); needs && s.safer(least, current) > 0 && (!ok || isStatedValue) {
-			v, ok, declared = least, true, "at least "+s.text(least)
-		}
-		if !ok || v == current || s.Flag == "fair" && g.Rules.Ordered { // the client warns of that conflict itself
-			continue
-		}
-		var update protocol.GroupRules
-		s.addTo(&update, v)
-		command := "leasemq group update " + name + " "
-		why := ""
-		switch {
-		case isStatedValue:
-			why = "the code states a lower value than the retries or the timeout of a task need"
-		case g.sourceOf(s) == protocol.SourceOperator:
-			why = "an operator has set the rule; to undo that, run " + command + "--hand-back " + s.Flag
-		case !w.MayChange:
-			why = "the worker's user may not manage the group; run " + command + update.Flags()
-		case s.onlyGrows && v < current:
-			why = "workers never shorten this time; run " + command + update.Flags()
-		}
-		list = append(list, protocol.Override{Subject: s.Flag, Declared: declared, Value: s.text(current), Why: cmp.Or(why, WhyOthers)})
-	}
-	return list
-}
-
-// WhyOthers explains an override that follows from the other sessions.
-const WhyOthers = "the value follows from another rule or another worker; a worker counts until one session timeout after " +
-	"its end, and nothing is loosened beside a session that declares nothing, such as a worker of version 0.11 or leasemq pop"

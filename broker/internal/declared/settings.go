@@ -15,6 +15,8 @@ type setting struct {
 	safer  func(a, b uint64) int
 	// isLimit marks a limit or an order. A stricter value that the code newly states overrides even the operator.
 	isLimit bool
+	// isOrder marks the order, which never lapses: workers must state that they need none.
+	isOrder bool
 	// onlyGrows marks a time for which jobs are kept.
 	onlyGrows bool
 }
@@ -39,7 +41,7 @@ var settings = []setting{
 	{Rule: rule("stalled-after"), safer: higher},
 	{Rule: rule("on-stalled"), safer: func(a, b uint64) int { return cmp.Compare(b, a) }},
 
-	{Rule: rule("ordered"), off: ruleNamed("unordered"), safer: higher, isLimit: true},
+	{Rule: rule("ordered"), off: ruleNamed("unordered"), safer: higher, isLimit: true, isOrder: true},
 	{Rule: rule("fair"), off: ruleNamed("unfair"), safer: higher, isLimit: true},
 	{Rule: rule("on-dead"), safer: higher, isLimit: true},
 	{Rule: rule("max-in-flight"), safer: lowerOrSome, isLimit: true},
@@ -47,6 +49,14 @@ var settings = []setting{
 	{Rule: rule("max-key-rate"), period: rule("key-rate-per"), safer: slower, isLimit: true},
 	{Rule: rule("max-rate"), period: rule("rate-per"), safer: slower, isLimit: true},
 }
+
+// settingNumbered has the settings by the numbers of their rules.
+var settingNumbered = func() (byNumber [64]*setting) {
+	for i := range settings {
+		byNumber[settings[i].Number] = &settings[i]
+	}
+	return byNumber
+}()
 
 func rule(flag string) *protocol.Rule { return protocol.RuleWithFlag(flag) }
 

@@ -166,6 +166,8 @@ func describeAction(x *actionlog.Entry, code protocol.Opcode, asked any) {
 		} else {
 			describeAction(x, protocol.OpUpdateGroup, &protocol.GroupRequest{Name: r.Name, Rules: rules})
 		}
+	case *protocol.KeepFilterRequest:
+		x.Group, x.Topic, x.Details = r.Group, r.Topic, "--keep"
 	case *protocol.HandBackRequest:
 		describeHandBack(x, r)
 	case *protocol.SetKeyLimitRequest:

@@ -183,8 +183,9 @@ func rights() map[protocol.Opcode]func(*leader.Request) request.Right {
 		protocol.OpStateRules: named(consume, group, func(r *protocol.GroupRequest) string { return r.Name }),
 
 		protocol.OpPutRules:    named(manage, group, func(r *protocol.PutRulesRequest) string { return r.Name }),
+		protocol.OpKeepFilter:  named(manage, group, func(r *protocol.KeepFilterRequest) string { return r.Group }),
 		protocol.OpShowSources: named(look, group, func(r *protocol.NameRequest) string { return r.Name }),
-		// The handler checks the rights to manage the group and the topic, without which a declaration changes nothing.
+		// The handler checks the further rights on which it depends what a declaration changes.
 		protocol.OpDeclare: func(o *leader.Request) request.Right {
 			return request.Right{Action: consume, Of: group, Name: o.DeclaredGroup()}
 		},

@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// maxClaimBytes limits the memory of all claims. A session with a further one counts as having declared nothing.
+	// maxClaimBytes limits the memory of all claims. A worker with a further one counts as unheard.
 	maxClaimBytes = 64 << 20
 	claimOverhead = 1 << 10
 	// redecideAfterMs is the time after which a decision is repeated if the log had no room for it.
@@ -28,12 +28,12 @@ const (
 	declareLogBytes = 3 * node.SmallRecordBytes // a group and a topic
 )
 
-// declarations knows what the sessions declare, and keeps the rules of groups (declaredrules.go) and the unique rules and
-// schedules of tasks (declaredtasks.go) at the values that package declared chooses.
+// declarations knows what the workers declare. It keeps the rules of groups (declaredrules.go), their filters
+// (declaredfilters.go) and the unique rules and schedules of tasks (declaredtasks.go) at the values that package declared chooses.
 //
-// Declarations are kept only in memory, and clients repeat them to a new leader. A live session that has not declared,
-// such as one of version 0.11, may rely on any value. So may the sessions that the previous leader knew. While there is
-// such a session, nothing is loosened or removed.
+// A worker is a session that has sent a declaration. Other sessions have no say. Declarations are kept only in memory, and
+// clients repeat them to a new leader, which learns from the log which sessions are workers. A worker that it has yet to
+// hear may rely on any value, and so may those that ended shortly before. While there is one, nothing is loosened or removed.
 type declarations struct {
 	*Leader
 	byKey     map[claimKey]*claim
@@ -47,11 +47,12 @@ type declarations struct {
 
 // claimants are the sessions of one group. All times are on the lease clock.
 type claimants struct {
-	claims         []*claim // oldest first
-	numDeclared    uint32   // live sessions that have a claim
-	unknownUntilMs int64    // a session without a claim has ended, and counts until then
-	keepUntilMs    int64    // until then, a worker may appear that has a unique rule or a schedule, so none is removed
-	dueMs          int64    // when the group must be decided again
+	claims         []*claim        // oldest first
+	numDeclared    uint32          // live sessions that have a claim
+	unheard        map[uint64]bool // live sessions that are workers, but have no claim
+	unknownUntilMs int64           // a worker without a claim has ended, and counts until then
+	keepUntilMs    int64           // until then, a worker may appear that has a unique rule or a schedule, so none is removed
+	dueMs          int64           // when the group must be decided again
 }
 
 // claim is a declaration, which the workers of one deployment share.
@@ -60,21 +61,32 @@ type claim struct {
 	key         claimKey
 	numSessions int
 	untilMs     int64 // without sessions, the claim counts until then
-	// isPast says that the group has been without sessions since the claim had any. It then only prevents removals.
+	// settlesAtMs is one session timeout after the start of the claim's first session, or 0 before that start. Workers that
+	// start together with it have declared by then.
+	settlesAtMs int64
+	endedAtMs   int64 // when its latest session ended
+	// isPast says that the group has been without workers since the claim had any. It then only prevents removals.
 	isPast bool
 }
 
+// isSettled reports whether the rules of its topic may lapse beside the claim. That includes a worker that has ended before
+// it could settle, because a script may start one that always ends so soon.
+func (c *claim) isSettled(nowMs int64) bool {
+	return c.settlesAtMs != 0 && c.settlesAtMs <= nowMs && (c.numSessions > 0 || c.endedAtMs < c.settlesAtMs)
+}
+
 type claimKey struct {
-	digest                         [sha256.Size]byte
-	group                          uint32
-	mayManageGroup, mayManageTopic bool
-	mayConsumeTopic                bool
+	digest                          [sha256.Size]byte
+	group                           uint32
+	rightToGroup                    declared.Right
+	mayManageTopic, mayConsumeTopic bool
 }
 
 // declareRequest is a checked DECLARE.
 type declareRequest struct {
 	protocol.DeclareRequest
-	rules     declared.Worker
+	rules     declared.Code
+	topic     declared.Topic
 	schedules map[string]*schedules.Declared // by task
 	digest    [sha256.Size]byte
 	bytes     int
@@ -91,6 +103,7 @@ func readDeclare(o *request.Request, body []byte) (err error) {
 		return err
 	}
 	r.digest = sha256.Sum256(body[8:]) // without the session
+	r.topic = declared.TopicNamed(r.Topic)
 	r.rules.Stated, _ = protocol.RulesOf(r.Rules)
 	r.rules.Profile, _ = protocol.RulesOf(r.Profile)
 	r.rules.Needs = protocol.GroupRules{MaxFailures: r.MinFailures, MaxTotalMs: r.MinTotalMs}
@@ -112,7 +125,7 @@ func newDeclarations(ld *Leader) declarations {
 	}
 }
 
-// takeOver notes that the groups with sessions may have had further ones under the previous leader.
+// takeOver notes the workers of the previous leader. A group with sessions may have had further ones, which have just ended.
 func (dc *declarations) takeOver() {
 	dc.ledAtMs = dc.Lease.Now()
 	for _, id := range dc.State.Sessions.Groups() {
@@ -120,37 +133,39 @@ func (dc *declarations) takeOver() {
 			dc.noteUnknown(id, dc.ledAtMs+int64(g.Rules.SessionTimeoutMs))
 		}
 	}
+	dc.State.Sessions.EachLive(0, math.MaxInt32, func(live *heartbeat.Live) {
+		if _, isWorker := dc.State.Sessions.Worker(live.Slot); isWorker {
+			dc.claimantsOf(live.Group).unheard[live.ID] = true
+		}
+	})
 }
 
 // declare serves DECLARE. A worker declares before it registers, so that its session gets the declared timeout. That
 // declaration counts like one of a session that has just ended. Only then is a worker refused for a value.
 func (dc *declarations) declare(o *request.Request) {
 	r := o.Args.(*declareRequest)
-	if dc.Journal.Format() < codec.SourcesFormat {
-		o.Refuse(protocol.Unsupported, 0, "the cluster accepts declarations once all of its nodes are upgraded")
-		return
-	}
 	g, ok := dc.groupOf(o, r)
 	if !ok {
 		return
 	}
-	has := func(action uint8, of protocol.NamesOf, name string) bool {
-		return request.Right{Action: action, Of: of, Name: name}.HeldBy(o.User)
+	holds := func(action uint8) bool {
+		return request.Right{Action: action, Of: protocol.NamesOfTopics, Name: r.Topic}.HeldBy(o.User)
 	}
+	r.rules.Right = dc.rightToGroup(o, g.ID, r.Topic)
 	c := &claim{declareRequest: r, key: claimKey{
-		digest: r.digest, group: g.ID,
-		mayManageGroup:  has(protocol.MayManage, protocol.NamesOfGroups, r.Group),
-		mayManageTopic:  has(protocol.MayManage, protocol.NamesOfTopics, r.Topic),
-		mayConsumeTopic: has(protocol.MayConsume, protocol.NamesOfTopics, r.Topic),
+		digest: r.digest, group: g.ID, rightToGroup: r.rules.Right,
+		mayManageTopic: holds(protocol.MayManage), mayConsumeTopic: holds(protocol.MayConsume),
 	}}
-	if r.rules.MayChange = c.key.mayManageGroup; !c.key.mayConsumeTopic { // its first pop is refused
+	if !c.key.mayConsumeTopic { // its first pop is refused
 		r.Tasks, r.Tags, r.schedules = nil, nil, nil
 	}
-	if r.Session == 0 && (o.Refused(dc.checkLimits(o, &g, &r.rules.Stated)) || o.Refused(dc.prepareTopic(o, c))) {
+	if r.Session != 0 {
+		dc.noteWorker(c)
+	} else if o.Refused(dc.checkLimits(o, &g, &r.rules)) || o.Refused(dc.checkFilter(c)) || o.Refused(dc.prepareTopic(o, c)) {
 		return
 	}
 	if !dc.add(c, r.Session, dc.NowMs()+int64(g.Rules.SessionTimeoutMs)) {
-		dc.tightenFor(o, &g, r.rules)
+		dc.tightenFor(o, &g, declared.Worker{Code: r.rules, Topics: []declared.Topic{r.topic}})
 		o.Reply(&protocol.DeclareAnswer{Overrides: []protocol.Override{{
 			Subject: "all but stricter rules of the group", Why: "the broker has no memory for further declarations",
 		}}})
@@ -184,6 +199,18 @@ func (dc *declarations) groupOf(o *request.Request, r *declareRequest) (g heartb
 	return g, ok
 }
 
+// noteWorker stores that the session of a claim is a worker.
+func (dc *declarations) noteWorker(c *claim) {
+	s, _ := dc.State.Sessions.Session(c.Session)
+	rec := codec.Worker{Session: s.ID, MaxFailures: c.rules.Stated.MaxFailures}
+	if stored, ok := dc.State.Sessions.Worker(s.Slot); dc.Journal.Format() >= codec.WorkersFormat && (!ok || stored != rec) {
+		dc.write(s.Group, node.SmallRecordBytes, func() { dc.Tx.Append(&rec) })
+	}
+	if dc.bySession[s.ID] == nil {
+		dc.claimantsOf(s.Group).unheard[s.ID] = true // until add has found memory for the claim
+	}
+}
+
 // add counts c, or an equal claim, for a session. Without a session, it counts until untilMs. add returns false if there
 // is no memory for it.
 func (dc *declarations) add(c *claim, session uint64, untilMs int64) bool {
@@ -208,6 +235,10 @@ func (dc *declarations) add(c *claim, session uint64, untilMs int64) bool {
 		group.keepUntilMs = max(group.keepUntilMs, untilMs)
 	}
 	dc.withdraw(session, untilMs)
+	delete(group.unheard, session)
+	if c.settlesAtMs == 0 {
+		c.settlesAtMs = untilMs
+	}
 	dc.bySession[session] = c
 	c.numSessions++
 	group.numDeclared++
@@ -225,22 +256,29 @@ func (dc *declarations) withdraw(session uint64, untilMs int64) bool {
 	delete(dc.bySession, session)
 	group.numDeclared--
 	c.numSessions--
-	c.untilMs = max(c.untilMs, untilMs)
+	c.endedAtMs, c.untilMs = dc.NowMs(), max(c.untilMs, untilMs)
 	dc.decideAt(group, c.untilMs)
 	return true
 }
 
 // sessionEnded must follow the record that ends s.
 func (dc *declarations) sessionEnded(s *heartbeat.Session, nowMs int64) {
-	if untilMs := nowMs + int64(s.TimeoutMs); !dc.withdraw(s.ID, untilMs) {
+	group, untilMs := dc.byGroup[s.Group], nowMs+int64(s.TimeoutMs)
+	switch {
+	case group == nil:
+		return
+	case group.unheard[s.ID]:
+		delete(group.unheard, s.ID)
 		dc.noteUnknown(s.Group, untilMs)
-		dc.decideAt(dc.byGroup[s.Group], nowMs) // only a live session keeps tags from being added
+	case !dc.withdraw(s.ID, untilMs):
+		return
 	}
-	if g, _ := dc.State.Sessions.GroupByID(s.Group); g.Live == 0 {
-		group := dc.byGroup[s.Group]
-		group.unknownUntilMs = 0
+	if group.numDeclared == 0 && len(group.unheard) == 0 {
 		for _, c := range group.claims {
 			c.isPast = true
+		}
+		if g, _ := dc.State.Sessions.GroupByID(s.Group); g.Live == 0 {
+			group.unknownUntilMs = 0
 		}
 	}
 }
@@ -256,23 +294,23 @@ func (dc *declarations) claimantsOf(id uint32) *claimants {
 	group := dc.byGroup[id]
 	if group == nil {
 		g, _ := dc.State.Sessions.GroupByID(id)
-		group = &claimants{keepUntilMs: dc.ledAtMs + int64(g.Rules.SessionTimeoutMs), dueMs: math.MaxInt64}
+		group = &claimants{keepUntilMs: dc.ledAtMs + int64(g.Rules.SessionTimeoutMs), dueMs: math.MaxInt64, unheard: map[uint64]bool{}}
 		dc.byGroup[id] = group
 		dc.decideAt(group, group.keepUntilMs)
 	}
 	return group
 }
 
-// hasUndeclared reports whether a live session of a group has no claim.
+// hasUndeclared reports whether a live worker of a group has no claim.
 func (dc *declarations) hasUndeclared(id uint32) bool {
-	g, _ := dc.State.Sessions.GroupByID(id)
 	group := dc.byGroup[id]
-	return group == nil || g.Live > group.numDeclared
+	return group != nil && len(group.unheard) > 0
 }
 
-// hasUnknown reports whether a session without a claim counts for a group that has claimants.
+// hasUnknown reports whether a worker without a claim counts for a group.
 func (dc *declarations) hasUnknown(id uint32) bool {
-	return dc.hasUndeclared(id) || dc.NowMs() < dc.byGroup[id].unknownUntilMs
+	group := dc.byGroup[id]
+	return group != nil && (len(group.unheard) > 0 || dc.NowMs() < group.unknownUntilMs)
 }
 
 // claimsOf returns the claims that decide the values of a group.
@@ -314,7 +352,7 @@ func (dc *declarations) decideAll(id uint32, group *claimants, nowMs int64) {
 	var topics []string
 	times := []int64{group.unknownUntilMs, group.keepUntilMs}
 	for _, c := range group.claims {
-		topics = append(topics, c.Topic)
+		topics, times = append(topics, c.Topic), append(times, c.settlesAtMs)
 		if c.numSessions == 0 {
 			times = append(times, c.untilMs)
 		}
@@ -330,7 +368,7 @@ func (dc *declarations) decideAll(id uint32, group *claimants, nowMs int64) {
 	for _, topic := range slices.Compact(slices.Sorted(slices.Values(topics))) {
 		dc.decideTopic(nil, id, topic)
 	}
-	if len(group.claims) == 0 && group.dueMs == math.MaxInt64 {
+	if len(group.claims) == 0 && len(group.unheard) == 0 && group.dueMs == math.MaxInt64 {
 		delete(dc.byGroup, id)
 	}
 }

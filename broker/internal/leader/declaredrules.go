@@ -3,7 +3,6 @@ package leader
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/leasemq/leasemq/broker/internal/declared"
 	"github.com/leasemq/leasemq/broker/internal/node"
@@ -14,7 +13,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// This file applies declarations to the rules and the filters of groups.
+// This file applies declarations to the rules of groups.
 
 // rulesOf returns the rules of a group with their sources.
 func (ld *Leader) rulesOf(id uint32) declared.Group {
@@ -22,41 +21,92 @@ func (ld *Leader) rulesOf(id uint32) declared.Group {
 	return declared.Load(g.Rules.GroupRules, g.Rules.InForce, ld.State.Sources.OfRules(id))
 }
 
-// sourcesRecord returns the record that stores the sources of a group's rules, or nil if none is needed or possible.
+// sourcesRecord returns the record that stores the sources of a group's rules, or nil if none is needed.
 func (ld *Leader) sourcesRecord(id uint32, rules *declared.Group) *codec.Sources {
-	entries := rules.Entries()
-	if ld.Journal.Format() < codec.SourcesFormat || slices.Equal(entries, ld.State.Sources.OfRules(id)) {
+	entries := rules.Entries(ld.Journal.Format())
+	if slices.Equal(entries, ld.State.Sources.OfRules(id)) {
 		return nil
 	}
 	return &codec.Sources{Group: id, Entries: entries}
 }
 
+// rightToGroup returns what the user of a request may declare about a group that it reads from a topic. A user who may consume
+// all of the group's topics can ack all of its jobs anyway. Format 15 cannot store the limits that such a user must not loosen.
+func (dc *declarations) rightToGroup(o *request.Request, id uint32, topic string) declared.Right {
+	manage := request.Right{Action: protocol.MayManage, Of: protocol.NamesOfGroups, Name: dc.State.Sessions.GroupName(id)}
+	if manage.HeldBy(o.User) {
+		return declared.MayManage
+	}
+	mayConsume := func(topic string) bool {
+		return request.Right{Action: protocol.MayConsume, Of: protocol.NamesOfTopics, Name: topic}.HeldBy(o.User)
+	}
+	isForeign := func(subSlot uint32) bool {
+		topicSlot := dc.State.Topics.SlotOf(dc.State.Leases.At(subSlot).Topic)
+		return !dc.IsUnsubscribed(subSlot) && !mayConsume(dc.State.Topics.Name(topicSlot))
+	}
+	if dc.Journal.Format() < codec.WorkersFormat || !mayConsume(topic) || slices.ContainsFunc(dc.State.Leases.SubsOfGroup(id), isForeign) {
+		return declared.NoRight
+	}
+	return declared.MayConsumeAll
+}
+
+var maxFailuresRule = protocol.RuleWithFlag("max-failures")
+
+// maxFailuresOf returns the number of failures that makes a job dead if the last one is reported by s, or 0 for no limit.
+func (dc *declarations) maxFailuresOf(s *heartbeat.Session, g *heartbeat.Group) uint8 {
+	stored, _ := dc.State.Sessions.Worker(s.Slot)
+	stated := stored.MaxFailures
+	if c := dc.bySession[s.ID]; c != nil {
+		stated = c.rules.Stated.MaxFailures
+	}
+	switch {
+	case stated == 0, stated == g.Rules.Limits.Failures, declared.IsSetByOperator(dc.State.Sources.OfRules(g.ID), maxFailuresRule.Number):
+		return g.Rules.Limits.Failures
+	case uint64(stated) == maxFailuresRule.Unlimited:
+		return 0
+	}
+	return stated
+}
+
 // decideRules gives a group the rules that follow from its claims.
 func (dc *declarations) decideRules(o *request.Request, id uint32) {
-	if workers := dc.workersOf(id); len(workers) > 0 {
-		dc.applyRules(o, id, workers, dc.hasUnknown(id))
+	if group := dc.byGroup[id]; group != nil && len(group.claims) > 0 {
+		dc.applyRules(o, id, dc.workersOf(id))
 	}
 }
 
-// workersOf returns the different declarations about a group's rules. The group may have an equal one for each of its topics.
-func (dc *declarations) workersOf(id uint32) (workers []declared.Worker) {
-	isListed := map[declared.Worker]bool{}
-	for c := range dc.claimsOf(id) {
-		repeatsLast := len(workers) > 0 && workers[len(workers)-1] == c.rules // much cheaper than the hash
-		if !repeatsLast && !isListed[c.rules] {
-			workers, isListed[c.rules] = append(workers, c.rules), true
+// workersOf returns the different declarations about the rules of a group that has claimants. The group may have an equal one
+// for each of its topics.
+func (dc *declarations) workersOf(id uint32) declared.Workers {
+	ws, nowMs := declared.Workers{HasUnknown: dc.hasUnknown(id)}, dc.NowMs()
+	indexOf, i := map[declared.Code]int{}, 0
+	for _, c := range dc.byGroup[id].claims {
+		if c.isSettled(nowMs) && c.rules.Right != declared.NoRight {
+			ws.Settled = append(ws.Settled, c.topic)
 		}
+		if c.isPast {
+			ws.Past = append(ws.Past, declared.Worker{Code: c.rules})
+			continue
+		}
+		if len(ws.Running) == 0 || ws.Running[i].Code != c.rules { // much cheaper than the hash
+			var isListed bool
+			if i, isListed = indexOf[c.rules]; !isListed {
+				i = len(ws.Running)
+				indexOf[c.rules], ws.Running = i, append(ws.Running, declared.Worker{Code: c.rules})
+			}
+		}
+		ws.Running[i].Topics = append(ws.Running[i].Topics, c.topic)
 	}
-	return workers
+	return ws
 }
 
-func (dc *declarations) applyRules(o *request.Request, id uint32, workers []declared.Worker, hasUnknown bool) {
+func (dc *declarations) applyRules(o *request.Request, id uint32, workers declared.Workers) {
 	g, _ := dc.State.Sessions.GroupByID(id)
 	if g.Rules.Assigned { // the worker's first pop reports that conflict
 		return
 	}
 	before := dc.rulesOf(id)
-	after := before.Decide(workers, hasUnknown)
+	after := before.Decide(workers)
 	update, sources := after.Update(&before), dc.sourcesRecord(id, &after)
 	if update == (protocol.GroupRules{}) && sources == nil {
 		return
@@ -73,49 +123,50 @@ func (dc *declarations) applyRules(o *request.Request, id uint32, workers []decl
 }
 
 // checkLimits refuses a starting worker that newly states a stricter limit or order, if that cannot be applied.
-func (dc *declarations) checkLimits(o *request.Request, g *heartbeat.Group, stated *protocol.GroupRules) error {
+func (dc *declarations) checkLimits(o *request.Request, g *heartbeat.Group, code *declared.Code) error {
 	rules, name := dc.rulesOf(g.ID), dc.State.Sessions.GroupName(g.ID)
 	right := request.Right{Action: protocol.MayManage, Of: protocol.NamesOfGroups, Name: name}
-	unseen := declared.Seen(dc.State.Sessions.Stated(g.ID)).OtherLimits(stated)
-	switch update := rules.NewLimits(&unseen); {
+	unseen := declared.Seen(dc.State.Sessions.Stated(g.ID)).OtherLimits(&code.Stated)
+	switch update, mayApply := rules.NewLimits(&unseen, code.Right); {
 	case g.Rules.Assigned, update == protocol.GroupRules{}:
 		return nil
-	case !right.HeldBy(o.User):
+	case !mayApply:
 		return request.Refusal(protocol.NotAllowed, 0, fmt.Sprintf("the worker states a rule that its group lacks, and %s to apply it: "+
 			"run leasemq group update %s %s", right.LackedBy(o.User), name, update.Flags()))
 	}
 	return dc.Tx.Admit(node.NewState(node.SmallRecordBytes))
 }
 
-// stateRules serves STATE_RULES, with which a worker of version 0.11 declares its limits and the timeout of its tasks. A
-// value that a broker of that version has seen is not applied again if an operator may have overridden it.
+// stateRules serves STATE_RULES, with which a client that sends no DECLARE states its limits and the timeout of its tasks. A
+// value from the stored list of stated values is not applied again if an operator may have overridden it.
 func (dc *declarations) stateRules(o *request.Request, r *protocol.GroupRequest) {
 	o.Action = nil // applyRules logs a change
 	g, ok := dc.Group(o, r.Name)
-	if !ok || o.Refused(dc.admin.checkKeyPeriod(r.Rules.KeyRatePerMs)) || o.Refused(dc.checkLimits(o, &g, &r.Rules)) {
+	if !ok {
+		return
+	}
+	code := declared.Code{Stated: r.Rules, Needs: protocol.GroupRules{MaxTotalMs: r.Rules.MaxTotalMs}}
+	if (request.Right{Action: protocol.MayManage, Of: protocol.NamesOfGroups, Name: r.Name}).HeldBy(o.User) {
+		code.Right = declared.MayManage
+	}
+	if o.Refused(dc.checkLimits(o, &g, &code)) {
 		return
 	}
 	rules := dc.rulesOf(g.ID)
-	overridden := rules.MayHaveOverridden(dc.State.Sessions.Stated(g.ID))
-	w := declared.Worker{
-		Stated: overridden.OtherLimits(&r.Rules), Needs: protocol.GroupRules{MaxTotalMs: r.Rules.MaxTotalMs},
-		MayChange: request.Right{Action: protocol.MayManage, Of: protocol.NamesOfGroups, Name: r.Name}.HeldBy(o.User),
-	}
-	dc.tightenFor(o, &g, w)
+	code.Stated = rules.MayHaveOverridden(dc.State.Sessions.Stated(g.ID)).OtherLimits(&r.Rules)
+	dc.tightenFor(o, &g, declared.Worker{Code: code, Topics: []declared.Topic{declared.NoTopic}})
 }
 
 // tightenFor applies the safer values of a worker that has no claim.
 func (dc *declarations) tightenFor(o *request.Request, g *heartbeat.Group, w declared.Worker) {
 	dc.noteUnknown(g.ID, dc.NowMs()+int64(g.Rules.SessionTimeoutMs))
-	dc.applyRules(o, g.ID, append(dc.workersOf(g.ID), w), true)
+	workers := dc.workersOf(g.ID)
+	workers.Running = append(workers.Running, w)
+	dc.applyRules(o, g.ID, workers)
 }
 
 // handBack serves HAND_BACK.
 func (dc *declarations) handBack(o *request.Request, r *protocol.HandBackRequest) {
-	if dc.Journal.Format() < codec.SourcesFormat {
-		o.Refuse(protocol.Unsupported, 0, "the cluster can hand a setting back once all of its nodes are upgraded")
-		return
-	}
 	if o.Refused(dc.Tx.Admit(node.NewState(o.Reserved))) {
 		return
 	}
@@ -130,8 +181,8 @@ func (dc *declarations) handBack(o *request.Request, r *protocol.HandBackRequest
 			dc.decideRules(o, g.ID)
 		}
 	case protocol.SubjectFilter:
-		if sub, ok := dc.Subscription(o, r.Group, r.Topic); ok && dc.State.Sources.IsOperatorsFilter(sub.Group, sub.Topic) {
-			dc.Tx.Append(&codec.Sources{Group: sub.Group, Topic: sub.Topic})
+		if sub, ok := dc.Subscription(o, r.Group, r.Topic); ok {
+			dc.setFilterSource(sub.Group, sub.Topic, protocol.SourceWorkers)
 			dc.decideTopic(o, sub.Group, r.Topic)
 		}
 	case protocol.SubjectUniqueRule:
@@ -139,57 +190,5 @@ func (dc *declarations) handBack(o *request.Request, r *protocol.HandBackRequest
 		dc.decideTasks(o, r.Topic)
 	case protocol.SubjectSchedule:
 		dc.decideTasks(o, dc.schedules.HandBack(o, r.Name))
-	}
-}
-
-// decideTopic decides what the claims of a group say about a topic.
-func (dc *declarations) decideTopic(o *request.Request, group uint32, topic string) {
-	dc.decideTasks(o, topic)
-	slot, ok := dc.State.Topics.Named(topic)
-	if !ok {
-		return
-	}
-	sub, ok := dc.State.Leases.Find(group, dc.State.Topics.At(slot).ID)
-	if !ok || dc.State.Sources.IsOperatorsFilter(group, sub.Topic) {
-		return
-	}
-	if filter, added := dc.withDeclaredTags(group, topic, dc.State.Leases.Filter(sub.Slot)); len(added) > 0 {
-		dc.write(group, node.SmallRecordBytes, func() {
-			dc.subs.replaceFilter(&sub, filter)
-			dc.noteChange(o, actionlog.Entry{
-				Action: "group filter", Group: dc.State.Sessions.GroupName(group), Topic: topic, Details: "adds " + strings.Join(added, ","),
-			})
-		})
-	}
-}
-
-// withDeclaredTags returns a filter with the tags that the workers of a group name, and those that it has added. It adds none
-// beside a session that has not declared, because a pop of that session would then be refused.
-func (dc *declarations) withDeclaredTags(group uint32, topic string, filter []uint64) (wider []uint64, added []string) {
-	if len(filter) == 0 || codec.IsUnsubscribed(filter) || dc.hasUndeclared(group) {
-		return filter, nil
-	}
-	for c := range dc.claimsOf(group) {
-		if c.Topic != topic || !c.key.mayManageGroup {
-			continue
-		}
-		missing := slices.DeleteFunc(slices.Clone(c.Tags), func(tag string) bool { return slices.Contains(filter, codec.TagHash(tag)) })
-		if hashes := filterHashes(missing); len(filter)+len(hashes) <= codec.MaxFilterTags {
-			filter, added = slices.Sorted(slices.Values(slices.Concat(filter, hashes))), append(added, missing...)
-		}
-	}
-	return filter, added
-}
-
-// postponesOtherTags reports whether a session has declared its tags, and so postpones a job with another.
-func (dc *declarations) postponesOtherTags(session uint64) bool {
-	c := dc.bySession[session]
-	return c != nil && len(c.Tags) > 0
-}
-
-// claimFilter notes that an operator has set the filter of a group on a topic. The caller has reserved room for the record.
-func (ld *Leader) claimFilter(group, topic uint32) {
-	if ld.Journal.Format() >= codec.SourcesFormat && !ld.State.Sources.IsOperatorsFilter(group, topic) {
-		ld.Tx.Append(&codec.Sources{Group: group, Topic: topic, Entries: []codec.SourceEntry{{Kind: uint8(protocol.SourceOperator)}}})
 	}
 }

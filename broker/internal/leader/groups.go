@@ -17,12 +17,12 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// createGroup appends and applies the records of a new group. The rules in named are the operator's, and the others in set stay
-// until a worker states another value. All remaining rules are left to workers and their profiles.
+// createGroup appends and applies the records of a new group. The rules in named are the operator's, and the others in set apply
+// unless a worker states another value. All remaining rules are left to workers and their profiles.
 func (ad *admin) createGroup(name string, rules protocol.GroupRules, named, set protocol.RuleSet) error {
 	inForce := rules.Names()
 	rules = rules.WithDefaults()
-	if err := cmp.Or(protocol.CheckName("group", name), ad.checkRules(rules), rules.CheckPeriods()); err != nil {
+	if err := cmp.Or(protocol.CheckName("group", name), rules.Validate(), rules.CheckPeriods()); err != nil {
 		return err
 	}
 	if name == sites.Group {
@@ -48,20 +48,6 @@ func (ad *admin) createGroup(name string, rules protocol.GroupRules, named, set 
 	return nil
 }
 
-// checkRules returns an error if the complete rules of a group are invalid, or if the log cannot store them yet.
-func (ad *admin) checkRules(rules protocol.GroupRules) error {
-	return cmp.Or(rules.Validate(), ad.checkKeyPeriod(rules.KeyRatePerMs))
-}
-
-// checkKeyPeriod refuses a period of a key's rate that some node of the cluster could not read.
-func (ad *admin) checkKeyPeriod(perMs uint32) error {
-	if protocol.IsLongPeriod(perMs) && ad.Journal.Format() < codec.KeyPeriodFormat {
-		return request.Refusal(protocol.Unsupported, 0, "a rate per key can have a period other than a second only "+
-			"when all nodes of the cluster run version 0.12 or later: upgrade them")
-	}
-	return nil
-}
-
 // writeRules appends the record that creates a group or replaces its rules old. inForce is the set of rules that
 // requests have set explicitly.
 func (ad *admin) writeRules(op codec.Op, id uint32, name string, old, rules protocol.GroupRules, inForce protocol.RuleSet) {
@@ -79,7 +65,7 @@ func (ad *admin) writeRules(op codec.Op, id uint32, name string, old, rules prot
 	ad.warnOfFewHeartbeats(name, old, rules)
 }
 
-// handleCreateGroup serves CREATE_GROUP. Workers of version 0.11 send it too, so its rules are not the operator's.
+// handleCreateGroup serves CREATE_GROUP. Workers may send it too, so its rules are not the operator's.
 func (ad *admin) handleCreateGroup(o *request.Request, r *protocol.GroupRequest) {
 	ad.createUnlessTaken(o, r, 0)
 }
@@ -120,7 +106,7 @@ func (ad *admin) changeRules(o *request.Request, r *protocol.GroupRequest, named
 	}
 	old := g.Rules.GroupRules
 	rules := r.Rules.Merge(old)
-	if o.Refused(ad.checkRules(rules)) || o.Refused(ad.Tx.Admit(node.NewState(node.SmallRecordBytes))) {
+	if o.Refused(rules.Validate()) || o.Refused(ad.Tx.Admit(node.NewState(node.SmallRecordBytes))) {
 		return
 	}
 	// An older release may have stored a misplaced period, which must not prevent other changes.
@@ -204,7 +190,6 @@ func (ad *admin) setKeyLimit(o *request.Request, r *protocol.SetKeyLimitRequest)
 			"so it cannot limit keys: leasemq group pause stops all delivery")
 	case r.PeriodMs != 0 && o.Version < 2:
 		o.Refuse(protocol.Invalid, 0, "the period of a key's rate needs version 2 of the protocol")
-	case o.Refused(ad.checkKeyPeriod(r.PeriodMs)):
 	case !own && ad.State.Leases.KeyLimits() >= maxKeyLimits:
 		o.Refuse(protocol.LimitExceeded, maxKeyLimits, fmt.Sprintf("%d keys have limits of their own", maxKeyLimits))
 	default:

@@ -165,8 +165,10 @@ func (sb *subscriptions) groupsOf(topic uint32) (groups []uint32) {
 func (sb *subscriptions) open(sessSlot, group, topicSlot uint32, filter, starts []uint64) (lease.Sub, error) {
 	sub, ok := sb.State.Leases.Find(group, sb.State.Topics.At(topicSlot).ID)
 	if !ok {
-		filter, _ = sb.declarations.withDeclaredTags(group, sb.State.Topics.Name(topicSlot), filter)
-		return sb.subscribe(group, topicSlot, filter, sb.fitStarts(starts, topicSlot))
+		var err error
+		if sub, err = sb.declarations.subscribeForPop(group, topicSlot, filter, sb.fitStarts(starts, topicSlot)); err != nil {
+			return sub, err
+		}
 	}
 	if !sb.fitsFilter(sessSlot, &sub, filter) {
 		return sub, sb.filterConflict(sub.Slot)

@@ -7,7 +7,6 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/declared"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
-	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/state/assign"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -112,9 +111,7 @@ func (qs *Queries) showRules(o *request.Request, r *protocol.NameRequest) {
 }
 
 func (qs *Queries) showSources(o *request.Request, r *protocol.NameRequest) {
-	if qs.Journal.Format() < codec.SourcesFormat {
-		o.Refuse(protocol.Unsupported, 0, "the cluster records the sources of rules once all of its nodes are upgraded")
-	} else if g, ok := qs.Group(o, r.Name); ok {
+	if g, ok := qs.Group(o, r.Name); ok {
 		rules := declared.Load(g.Rules.GroupRules, g.Rules.InForce, qs.State.Sources.OfRules(g.ID))
 		a := protocol.ShowSourcesAnswer{Rules: rules.Sources()}
 		for _, slot := range qs.State.Leases.SubsOfGroup(g.ID) {

@@ -455,6 +455,12 @@ func (d *describer) others(l *Line, rec codec.StateRecord) {
 	case *codec.SessionOwner:
 		d.session(l, r.Session)
 		fmt.Fprintf(&t, "registered by user %d", r.User)
+	case *codec.Worker:
+		d.session(l, r.Session)
+		t.WriteString("is a worker")
+		if r.MaxFailures != 0 {
+			fmt.Fprintf(&t, ", and states max-failures %d", r.MaxFailures)
+		}
 	case *codec.StatedRules:
 		l.Group = d.names.group(r.Group)
 		d.touched.groups = append(d.touched.groups, r.Group)
@@ -469,7 +475,7 @@ func (d *describer) others(l *Line, rec codec.StateRecord) {
 		switch {
 		case r.Topic == 0:
 			fmt.Fprintf(&t, "%d facts about the sources of the rules", len(r.Entries))
-		case len(r.Entries) > 0:
+		case len(r.Entries) > 0 && r.Entries[0].Kind == uint8(protocol.SourceOperator):
 			fmt.Fprintf(&t, "an operator has set the filter on topic %d", r.Topic)
 		default:
 			fmt.Fprintf(&t, "workers may add tags to the filter on topic %d", r.Topic)

@@ -40,6 +40,7 @@ func newRows() map[codec.RowKind]row {
 		codec.RowUser:            new(codec.User),
 		codec.RowSources:         new(codec.Sources),
 		codec.RowStatedRules:     new(codec.StatedRules),
+		codec.RowWorker:          new(codec.Worker),
 		codec.RowSessionOwner:    new(codec.SessionOwner),
 		codec.RowCopy:            new(codec.CopyRow),
 		codec.RowGroup:           new(codec.GroupRow),

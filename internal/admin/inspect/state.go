@@ -21,7 +21,7 @@ var typeNames = map[codec.Type]string{
 	codec.TypeTracedAttempts: "TRACED_ATTEMPTS", codec.TypeTracedHistory: "TRACED_HISTORY",
 	codec.TypeSessionStart: "SESSION_START", codec.TypeSessionEnd: "SESSION_END", codec.TypeUser: "USER", codec.TypeSessionOwner: "SESSION_OWNER",
 	codec.TypeShards:      "SHARDS",
-	codec.TypeStatedRules: "STATED_RULES", codec.TypeSources: "SOURCES", codec.TypeUniqueRule: "UNIQUE_RULE",
+	codec.TypeStatedRules: "STATED_RULES", codec.TypeSources: "SOURCES", codec.TypeWorker: "WORKER", codec.TypeUniqueRule: "UNIQUE_RULE",
 	codec.TypeRetryNow: "RETRY_NOW", codec.TypeResult: "RESULT", codec.TypeAnswered: "ANSWERED",
 	codec.TypeTooLate: "TOO_LATE", codec.TypeTimedResult: "TIMED_RESULT", codec.TypeResultCopy: "RESULT_COPY",
 	codec.TypeStep: "STEP", codec.TypeStepsEnd: "STEPS_END", codec.TypeStepsExpire: "STEPS_EXPIRE",

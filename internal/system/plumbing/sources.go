@@ -21,6 +21,12 @@ func HandBack(ctx context.Context, c *client.Client, r protocol.HandBackRequest)
 	return clienthook.Of(c).Call(ctx, protocol.OpHandBack, r.Validate(), &r, nil)
 }
 
+// KeepFilter makes the filter of a group on a topic the operator's.
+func KeepFilter(ctx context.Context, c *client.Client, group, topic string) error {
+	r := protocol.KeepFilterRequest{Group: group, Topic: topic}
+	return clienthook.Of(c).Call(ctx, protocol.OpKeepFilter, r.Validate(), &r, nil)
+}
+
 // Sources says where each rule of a group comes from, by the rule's number. It lacks the rules that workers never change.
 type Sources map[uint8]protocol.Source
 

@@ -1,0 +1,32 @@
+package codec
+
+// WorkersFormat is the first format version that records which sessions are workers, and which values the rules of a group
+// have without them.
+const WorkersFormat = 16
+
+// TypeWorker says that a live session has sent a declaration.
+const TypeWorker Type = 154
+
+// RowWorker is a Worker. It follows the rows of the sessions.
+const RowWorker RowKind = 154
+
+// Worker has what a new leader must know about a session before it hears the session's declaration.
+type Worker struct {
+	Session     uint64
+	MaxFailures uint8 // the limit that the session has stated, or 0
+}
+
+// Type returns TypeWorker.
+func (*Worker) Type() Type { return TypeWorker }
+
+// Append appends the payload to dst.
+func (r *Worker) Append(dst []byte) []byte {
+	return append(le.AppendUint64(dst, r.Session), r.MaxFailures)
+}
+
+// Decode reads a payload. It fails if the payload has the wrong length.
+func (r *Worker) Decode(b []byte) error {
+	f := fields{b: b}
+	r.Session, r.MaxFailures = f.u64(), f.u8()
+	return f.end()
+}
