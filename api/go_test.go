@@ -31,9 +31,8 @@ var promised = map[string][]string{
 	"/broker": {
 		"Open", "Options", "Limits", "Retention", "Clock", "AutoWatermark", "NoWatermark",
 		"FlushPolicy", "SyncAlways", "SyncInterval", "SyncNever", "IOMode", "IOAuto", "IOMapped", "IOStaged",
-		"Engine.Close", "Engine.Err", "Engine.Failed", "Engine.NewLoop",
+		"Engine.Close", "Engine.Err", "Engine.Failed",
 	},
-	"/netserver":         {"Listen", "Options.Listen", "Options.Logger", "Options.NewHandler", "Handler", "Server.Addr", "Server.Close", "Server.Shutdown"},
 	"/broker/brokertest": {"Start", "New", "NewClock", "Server.Dial", "Server.Close", "Server.CutAll", "Server.Drain"},
 }
 

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/broker/embedded"
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/netserver"
 )
 
 // startBroker starts a broker for an example. Yours is started with "leasemq broker --data DIR" and listens at
@@ -22,21 +22,15 @@ func startBroker() (addr string, stop func()) {
 	if err != nil {
 		log.Fatal(err)
 	}
-	engine, err := broker.Open(broker.Options{Dir: dir, SegmentBytes: 4 << 20, Logger: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		log.Fatal(err)
-	}
-	server, err := netserver.Listen(netserver.Options{
-		Listen: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler),
-		NewHandler: func(wake func()) netserver.Handler { return engine.NewLoop(wake) },
+	b, err := embedded.Start(context.Background(), embedded.Options{
+		Broker: broker.Options{Dir: dir, SegmentBytes: 4 << 20, Logger: slog.New(slog.DiscardHandler)},
+		Listen: "127.0.0.1:0",
 	})
 	if err != nil {
 		log.Fatal(err)
 	}
-	return server.Addr().String(), func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-		defer cancel()
-		if err := errors.Join(server.Shutdown(ctx), engine.Close(), os.RemoveAll(dir)); err != nil {
+	return b.Addr(), func() {
+		if err := errors.Join(b.Close(), os.RemoveAll(dir)); err != nil {
 			log.Fatal(err)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/leasemq/leasemq/client/internal/sealed"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
@@ -24,6 +25,11 @@ type (
 
 	stepChange = clienthook.StepChange[Message]
 )
+
+// senderMark lets the producers implement task.Sender.
+type senderMark = sealed.SenderMark
+
+var _, _ sealed.Sender = (*Producer)(nil), (*ShardedProducer)(nil)
 
 // Only other packages open the doors, so staticcheck would take them, and all that is behind them, for unused.
 var (

@@ -16,6 +16,7 @@ import (
 // fails.
 type ShardedProducer struct {
 	shardedDoor
+	senderMark
 	shards    *Shards
 	producers []*Producer
 	failFast  bool

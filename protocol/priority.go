@@ -73,3 +73,6 @@ func (c SendCause) String() string {
 	}
 	return ""
 }
+
+// Error makes a cause the target of errors.Is for the error of a refused message.
+func (c SendCause) Error() string { return c.String() }

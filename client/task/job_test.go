@@ -339,3 +339,22 @@ func TestAJobOfAWrappedSenderCanBeCancelled(t *testing.T) {
 		check(t, job.Cancel(t.Context()))
 	})
 }
+
+func TestOnlyEmbeddingMakesASender(t *testing.T) {
+	type exportedMethods interface {
+		Send(context.Context, *client.Message) (client.SendResult, error)
+		Wait(context.Context, client.JobRef) (client.JobEnd, error)
+		InspectJob(context.Context, client.JobRef) (client.JobView, error)
+		CancelJob(context.Context, client.JobRef) ([]client.CancelledJob, error)
+		SignalWithKey(context.Context, client.JobRef, string, string, []byte) (bool, error)
+		StepsOfJob(context.Context, client.JobRef) (client.JobSteps, error)
+	}
+	if _, ok := any(struct{ exportedMethods }{}).(task.Sender); ok {
+		t.Error("a type with only the exported methods is a Sender, so a new method would break it")
+	}
+	for _, wrapper := range []any{struct{ *client.Producer }{}, struct{ *client.ShardedProducer }{}, struct{ *tasktest.Queue }{}} {
+		if _, ok := wrapper.(task.Sender); !ok {
+			t.Errorf("%T is not a Sender", wrapper)
+		}
+	}
+}

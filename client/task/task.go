@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/internal/sealed"
 	"github.com/leasemq/leasemq/client/internal/taskjson"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/protocol"
@@ -55,8 +56,12 @@ func (t *Task[A, R]) Name() string { return t.name }
 
 // Sender stores messages, and serves the methods of their Jobs. A *client.Producer is a Sender, and so are a
 // *client.ShardedProducer, a producer of otelleasemq and a tasktest.Queue.
-// Unless the topic exists, the producer needs client.ProducerOptions.Create. A wrapper can embed a Sender, and override Send.
+// Unless the topic exists, the producer needs client.ProducerOptions.Create.
+//
+// Later versions may add methods, so a type of your own must embed a Sender. It can then override methods such as Send.
 type Sender interface {
+	sealed.Sender
+
 	Send(context.Context, *client.Message) (client.SendResult, error)
 	Wait(context.Context, client.JobRef) (client.JobEnd, error)
 	InspectJob(context.Context, client.JobRef) (client.JobView, error)

@@ -51,11 +51,11 @@ func demo(ctx context.Context, out io.Writer) (err error) {
 
 // run plays the scenarios with a broker and a database in dir, and returns the expected and the actual results.
 func run(ctx context.Context, out io.Writer, dir string) (checks []check, err error) {
-	b, err := startBroker(filepath.Join(dir, "broker"))
+	b, err := startBroker(ctx, filepath.Join(dir, "broker"))
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, b.stop()) }()
+	defer func() { err = errors.Join(err, b.Close()) }()
 
 	db, err := openDatabase(ctx, filepath.Join(dir, "fence.db"))
 	if err != nil {
@@ -63,7 +63,7 @@ func run(ctx context.Context, out io.Writer, dir string) (checks []check, err er
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
 
-	c, err := client.Dial(ctx, b.addr(), client.Options{})
+	c, err := client.Dial(ctx, b.Addr(), client.Options{})
 	if err != nil {
 		return nil, err
 	}

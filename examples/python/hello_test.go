@@ -6,27 +6,22 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/broker/embedded"
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/netserver"
 )
 
 func startBroker(t *testing.T) (addr string) {
 	t.Helper()
 	logger := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
-	engine, err := broker.Open(broker.Options{Dir: t.TempDir(), SegmentBytes: 4 << 20, Logger: logger})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { engine.Close() })
-	server, err := netserver.Listen(netserver.Options{
-		Listen: "127.0.0.1:0", Logger: logger,
-		NewHandler: func(wake func()) netserver.Handler { return engine.NewLoop(wake) },
+	b, err := embedded.Start(t.Context(), embedded.Options{
+		Broker: broker.Options{Dir: t.TempDir(), SegmentBytes: 4 << 20, Logger: logger},
+		Listen: "127.0.0.1:0",
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { server.Close() })
-	return server.Addr().String()
+	t.Cleanup(func() { b.Close() })
+	return b.Addr()
 }
 
 // The program of docs/writing-a-client.md gets the message that it sent, and nothing is left to do for its group.

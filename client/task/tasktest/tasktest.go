@@ -33,6 +33,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/clienttest"
 	"github.com/leasemq/leasemq/client/internal/memsteps"
+	"github.com/leasemq/leasemq/client/internal/sealed"
 	"github.com/leasemq/leasemq/client/internal/taskinfo"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/codec"
@@ -46,9 +47,16 @@ import (
 // postponed forever.
 const maxAttempts = 1000
 
+// senderMark lets a Queue implement task.Sender.
+type senderMark = sealed.SenderMark
+
+var _ task.Sender = (*Queue)(nil)
+
 // Queue is a task.Sender that keeps its jobs in memory, and runs them when the test asks. Send is safe for concurrent use,
 // and so is Wait. A task may call both.
 type Queue struct {
+	senderMark
+
 	// AllowFailures lets jobs be retried after an ordinary error or a panic. By default these fail the test and make the
 	// job dead, so that a bug is not retried out of sight. client.RetryAfter, client.ErrReject and the errors of
 	// a step's function are always allowed.
