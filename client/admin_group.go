@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"reflect"
 	"strings"
@@ -169,33 +168,12 @@ func (c *Client) putRules(ctx context.Context, create bool, name string, named, 
 	if err := (&protocol.GroupRequest{Name: name, Rules: all}).Validate(); err != nil {
 		return refused(opOfRules(create), err)
 	}
-	err := c.admin(ctx, protocol.OpPutRules, nil, protocol.NewPutRules(create, name, named, all), nil)
-	if errors.Is(err, ErrUnsupported) { // a broker of version 0.11
-		return c.putGroup(ctx, opOfRules(create), name, all)
-	}
-	return err
+	return c.admin(ctx, protocol.OpPutRules, nil, protocol.NewPutRules(create, name, named, all), nil)
 }
 
 func (c *Client) putGroup(ctx context.Context, op protocol.Opcode, name string, rules protocol.GroupRules) error {
 	request := protocol.GroupRequest{Name: name, Rules: rules}
-	if err := request.Validate(); err != nil {
-		return refused(op, err)
-	}
-	if err := c.checkKeyPeriod(op, rules.KeyRatePerMs); err != nil {
-		return err
-	}
-	// A broker that lacks the rule for the period always counts per second.
-	request.Rules = rules.Known(c.link.limits.Load().version, protocol.Features)
-	return c.admin(ctx, op, nil, &request, nil)
-}
-
-// checkKeyPeriod refuses a rate per key with a period that the broker does not support.
-func (c *Client) checkKeyPeriod(op protocol.Opcode, perMs uint32) error {
-	if protocol.IsLongPeriod(perMs) && c.link.limits.Load().version < 2 {
-		return &StatusError{Op: Op(op), Status: StatusUnsupported,
-			Message: "a key's rate with a period needs a broker of version 0.12 or later: upgrade the broker"}
-	}
-	return nil
+	return c.admin(ctx, op, request.Validate(), &request, nil)
 }
 
 // rules converts o to GroupRules. Each option sets the rule with the same field name, ignoring the suffix Ms. The
@@ -300,9 +278,6 @@ func (c *Client) SetKeyLimit(ctx context.Context, group, key string, limit KeyLi
 	r := &protocol.SetKeyLimitRequest{Running: uint32(limit.Running), PerSecond: uint32(rate), Group: group, Key: key}
 	if per != time.Second {
 		r.PeriodMs = uint32(per.Milliseconds())
-	}
-	if err := c.checkKeyPeriod(op, r.PeriodMs); err != nil {
-		return err
 	}
 	return c.admin(ctx, protocol.OpSetKeyLimit, r.Validate(), r, nil)
 }

@@ -17,13 +17,21 @@ func TestGroupOptions(t *testing.T) {
 		call := func(op protocol.Opcode, f func() error, want protocol.GroupRules) {
 			t.Helper()
 			wait := going(f)
-			p.answer(p.expect(op, &group), protocol.OK, nil)
+			if op == protocol.OpPutRules {
+				var put protocol.PutRulesRequest
+				p.answer(p.expect(op, &put), protocol.OK, nil)
+				_, all, err := put.Rules()
+				ok(t, err)
+				group = protocol.GroupRequest{Name: put.Name, Rules: all}
+			} else {
+				p.answer(p.expect(op, &group), protocol.OK, nil)
+			}
 			ok(t, wait())
 			if group.Name != "g" || group.Rules != want {
 				t.Errorf("got %+v\nwant %+v", group, want)
 			}
 		}
-		call(protocol.OpCreateGroup, func() error {
+		call(protocol.OpPutRules, func() error {
 			return c.CreateGroupWith(ctx, "g", GroupOptions{
 				Invisible: time.Minute, MaxInvisible: time.Hour, MaxRenewals: 5, MaxTotal: 2 * time.Hour, Heartbeat: time.Second, SessionTimeout: 3 * time.Second,
 				BackOff: BackOffFixed, BackOffMin: 1500 * time.Millisecond, BackOffMax: 2 * time.Second, MaxInFlight: 7, Hold: 24 * time.Hour,
@@ -37,17 +45,17 @@ func TestGroupOptions(t *testing.T) {
 		}, protocol.GroupRules{MaxRenewals: protocol.UnlimitedRenewals, MaxTotalMs: protocol.UnlimitedTotal, HoldMs: protocol.HoldForever})
 		call(protocol.OpUpdateGroup, func() error { return c.UpdateGroupWith(ctx, "g", GroupOptions{MaxRenewals: UnlimitedRenewals}) },
 			protocol.GroupRules{MaxRenewals: protocol.UnlimitedRenewals})
-		call(protocol.OpCreateGroup, func() error {
+		call(protocol.OpPutRules, func() error {
 			return c.CreateGroupWith(ctx, "g", GroupOptions{MaxFailures: 7, MaxExpiries: 8, MaxSessionLosses: 9, DeadFor: -1})
 		}, protocol.GroupRules{MaxFailures: 7, MaxExpiries: 8, MaxSessionLosses: 9, DeadForMs: protocol.HoldForever})
 		call(protocol.OpUpdateGroup, func() error { return c.UpdateGroupWith(ctx, "g", GroupOptions{MaxFailures: -1}) }, protocol.GroupRules{MaxFailures: 255})
 		jobs := protocol.Profiles[0].Rules
 		jobs.MaxFailures, jobs.HoldMs = 7, 3_600_000
-		call(protocol.OpUpdateGroup, func() error {
+		call(protocol.OpPutRules, func() error {
 			return c.UpdateGroupWith(ctx, "g", GroupOptions{Profile: "jobs", MaxFailures: 7, Hold: time.Hour})
 		}, jobs)
 		jobs.MaxTotalMs = protocol.UnlimitedTotal
-		call(protocol.OpUpdateGroup, func() error {
+		call(protocol.OpPutRules, func() error {
 			return c.UpdateGroupWith(ctx, "g", GroupOptions{Profile: "jobs", MaxFailures: 7, Hold: time.Hour, MaxTotal: -1})
 		}, jobs)
 		for _, o := range []GroupOptions{

@@ -25,12 +25,13 @@ func TestAdminCalls(t *testing.T) {
 		call(protocol.OpUpdateTopic, &update, nil, func() error { return c.UpdateTopicWith(ctx, "%DLQ%g", TopicOptions{Queues: 8}) })
 		var name protocol.NameRequest
 		var group protocol.GroupRequest
-		call(protocol.OpCreateGroup, &group, nil, func() error { return c.CreateGroupWith(ctx, "g", GroupOptions{MaxRenewals: 5}) })
+		var put protocol.PutRulesRequest
+		call(protocol.OpPutRules, &put, nil, func() error { return c.CreateGroupWith(ctx, "g", GroupOptions{MaxRenewals: 5}) })
 		if create.UniqueKeyMs != 0 || update.UniqueKeyMs != 0 {
 			t.Errorf("got %+v, %+v", create, update)
 		}
-		if create.Queues != 4 || update.Name != "%DLQ%g" || group.Name != "g" || group.Rules.MaxRenewals != 5 {
-			t.Errorf("got %+v, %+v, %+v", create, update, group)
+		if create.Queues != 4 || update.Name != "%DLQ%g" || put.Name != "g" || !put.Create {
+			t.Errorf("got %+v, %+v, %+v", create, update, put)
 		}
 		call(protocol.OpCreateTopic, &create, nil, func() error {
 			return c.CreateTopicWith(ctx, "u", TopicOptions{Queues: 2, UniqueKeyFor: time.Hour})

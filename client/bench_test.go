@@ -44,7 +44,7 @@ func (s *sink) respond(dst []byte, h protocol.Header, body []byte) []byte {
 	dst = protocol.BeginFrame(dst, protocol.Header{Opcode: h.Opcode, Flags: protocol.FlagAnswer, RequestID: h.RequestID})
 	switch h.Opcode {
 	case protocol.OpHello:
-		hello := protocol.HelloAnswer{Version: 1, Features: requiredFeatures, CreditBytes: 4 << 20, MaxFrameBytes: 8 << 20, MaxBodyBytes: 4 << 20}
+		hello := protocol.HelloAnswer{Version: oldestVersion, Features: requiredFeatures, CreditBytes: 4 << 20, MaxFrameBytes: 8 << 20, MaxBodyBytes: 4 << 20}
 		dst = hello.Append(dst)
 	case protocol.OpRegister:
 		dst = (&protocol.RegisterAnswer{Session: 1, HeartbeatMs: 3000, TimeoutMs: 10_000}).Append(dst)

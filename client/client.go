@@ -147,7 +147,7 @@ func (o Options) withDefaults() Options {
 // with that cluster until another one has replaced it, and logs the addresses of foreign brokers.
 //
 // Errors: ErrLoginRequired or ErrLoginFailed if the broker has users (see Options.Login); a *TLSError; a *StatusError
-// if the broker refuses the connection; ErrUnsupported if the broker is older than version 0.11. A client that meets
+// if the broker refuses the connection; ErrUnsupported if the broker is older than version 0.12. A client that meets
 // such a broker later logs an error, and treats the broker as unreachable until it is upgraded.
 func Dial(ctx context.Context, addr string, o Options) (*Client, error) {
 	hasBareLogin := strings.Contains(addr, "@") && !strings.Contains(addr, "://")

@@ -49,7 +49,7 @@ func (q *settler) mayOverlap() bool {
 // marksPrefetch reports whether the run prefetches in a fair or rated group. Its pops then say which part would wait
 // for a handler, and the broker decides how much of it they get. The caller holds r.mu.
 func (r *consumerRun) marksPrefetch() bool {
-	return r.popsCarryAcks() && r.pace.isSlowLink() && r.k.client.link.limits.Load().version >= 2
+	return r.popsCarryAcks() && r.pace.isSlowLink()
 }
 
 // popsCarryAcks reports whether the run sends its queued acks together with each pop. The caller holds r.mu.

@@ -15,7 +15,6 @@ import (
 	"github.com/leasemq/leasemq/broker/brokertest"
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/mmaplog"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 // setting describes a disk and a network in simulated time.
@@ -66,14 +65,6 @@ func newDistantConn(conn net.Conn, k *tripFleet) *distantConn {
 func (c *distantConn) Write(b []byte) (int, error) {
 	c.fleet.writes.Add(1)
 	data := slices.Clone(b)
-	if h, err := protocol.ParseHeader(data); err == nil && h.Opcode == protocol.OpHello && c.fleet.offersVersion1.Load() {
-		var hello protocol.HelloRequest
-		if err := hello.Decode(b[protocol.HeaderBytes:][:h.BodyLen]); err != nil {
-			return 0, err
-		}
-		hello.MaxVersion = 1
-		copy(data[protocol.HeaderBytes:], hello.Append(nil))
-	}
 	select {
 	case c.packets <- packet{data, time.Now().Add(c.fleet.roundTrip)}:
 		return len(b), nil
@@ -97,9 +88,8 @@ type tripFleet struct {
 	stopping  chan struct{}
 	disk      *slowDisk
 
-	server         atomic.Pointer[brokertest.Server]
-	writes         atomic.Int64 // of all clients
-	offersVersion1 atomic.Bool  // new connections get version 1 of the protocol
+	server atomic.Pointer[brokertest.Server]
+	writes atomic.Int64 // of all clients
 
 	mu      sync.Mutex
 	starts  []jobStart
@@ -316,41 +306,29 @@ func TestBurstOfSmallTenantsThatFitsIntoTheFleetStartsAtOnce(t *testing.T) {
 	})
 }
 
-func TestPrefetchedJobsOfARatedGroupKeepTheirOrderWhenTheBrokerChanges(t *testing.T) {
-	for name, change := range map[string]func(*tripFleet){
-		"a restart": func(k *tripFleet) {
-			k.disk.delayNs.Store(0)
-			k.h.restart(0)
-			k.server.Store(k.h.server)
-			k.disk.delayNs.Store(int64(k.flush))
-		},
-		"a leader of version 0.11": func(k *tripFleet) {
-			k.offersVersion1.Store(true)
-			k.h.server.CutAll()
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			inSetting(t, cloud, client.GroupOptions{MaxRate: 100_000, Ordered: true}, func(t *testing.T, k *tripFleet) {
-				const keys, jobsEach = 40, 30
-				for i := range time.Duration(jobsEach) {
-					k.send(1, 500*time.Microsecond+i, numberedKeys(keys)...)
-				}
-				k.addConsumer(2)
-				k.addConsumer(2)
-				time.Sleep(60 * time.Millisecond)
-				k.wantPrefetching(2, 2)
-				change(k)
-				time.Sleep(10 * time.Second)
-				for _, key := range numberedKeys(keys) {
-					starts := k.startsOf(key)
-					isSorted := slices.IsSortedFunc(starts, func(a, b jobStart) int { return cmp.Compare(a.length, b.length) })
-					if len(starts) != jobsEach || !isSorted || slices.ContainsFunc(starts, jobStart.overlaps) {
-						t.Errorf("%s has the starts %v", key, starts)
-					}
-				}
-			})
-		})
-	}
+func TestPrefetchedJobsOfARatedGroupKeepTheirOrderWhenTheBrokerRestarts(t *testing.T) {
+	inSetting(t, cloud, client.GroupOptions{MaxRate: 100_000, Ordered: true}, func(t *testing.T, k *tripFleet) {
+		const keys, jobsEach = 40, 30
+		for i := range time.Duration(jobsEach) {
+			k.send(1, 500*time.Microsecond+i, numberedKeys(keys)...)
+		}
+		k.addConsumer(2)
+		k.addConsumer(2)
+		time.Sleep(60 * time.Millisecond)
+		k.wantPrefetching(2, 2)
+		k.disk.delayNs.Store(0)
+		k.h.restart(0)
+		k.server.Store(k.h.server)
+		k.disk.delayNs.Store(int64(k.flush))
+		time.Sleep(10 * time.Second)
+		for _, key := range numberedKeys(keys) {
+			starts := k.startsOf(key)
+			isSorted := slices.IsSortedFunc(starts, func(a, b jobStart) int { return cmp.Compare(a.length, b.length) })
+			if len(starts) != jobsEach || !isSorted || slices.ContainsFunc(starts, jobStart.overlaps) {
+				t.Errorf("%s has the starts %v", key, starts)
+			}
+		}
+	})
 }
 
 // mostUnacked watches r for some time, and returns the most finished jobs that a kill could have repeated.

@@ -66,7 +66,7 @@ type goodbye struct {
 func newFakeBroker(t *testing.T) *fakeBroker {
 	return &fakeBroker{
 		t: t, peers: make(chan *peer, 100), greeting: make(chan struct{}, 1),
-		hello: protocol.HelloAnswer{Version: 1, Features: requiredFeatures, BrokerID: "b", Epoch: 7, CreditBytes: 4 << 20,
+		hello: protocol.HelloAnswer{Version: oldestVersion, Features: requiredFeatures, BrokerID: "b", Epoch: 7, CreditBytes: 4 << 20,
 			MaxFrameBytes: protocol.MaxFrameBytes, MaxBodyBytes: protocol.MaxBodyBytes},
 	}
 }
@@ -208,8 +208,8 @@ func (p *peer) serve(hello protocol.HelloAnswer, mute bool, bye *goodbye) {
 			close(p.chosen)
 		case r.Opcode == protocol.OpSetFilter && filter.Decode(r.body) == nil && filter.DryRun: // see checkFilter
 			p.answer(r, protocol.OK, &protocol.SetFilterAnswer{})
-		case r.Opcode == protocol.OpDeclare, r.Opcode == protocol.OpPutRules: // as a broker of version 0.11 does
-			p.refuse(r, protocol.Unsupported, "")
+		case r.Opcode == protocol.OpDeclare:
+			p.answer(r, protocol.OK, &protocol.DeclareAnswer{})
 		case r.Opcode == protocol.OpShowRules: // see askForLossLimit
 			p.refuse(r, protocol.NotAllowed, "")
 		case !first:

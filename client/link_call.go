@@ -46,8 +46,6 @@ type call struct {
 	// sharesWrite means that submit does not wake the writer, so that the owner's next call can be in the same write.
 	// The owner must call link.wakeWriter afterwards.
 	sharesWrite bool
-	// hasPrefetch marks a POP whose body needs version 2 of the protocol.
-	hasPrefetch bool
 	// borrowed is the connection that submit has borrowed for wait.
 	borrowed *conn
 	// lookups is the semaphore of which the call holds a slot, or nil.

@@ -87,7 +87,7 @@ func TestCloseDiscardsAChangeThatWasGivenUp(t *testing.T) {
 				if h.Opcode == protocol.OpHello {
 					answer := protocol.BeginFrame(nil, protocol.Header{Opcode: h.Opcode, Flags: protocol.FlagAnswer, RequestID: h.RequestID})
 					features := protocol.Features &^ (protocol.FeatureLogin | protocol.FeatureCluster)
-					answer = (&protocol.HelloAnswer{Version: protocol.Version, Features: features, CreditBytes: 1 << 20}).Append(answer)
+					answer = (&protocol.HelloAnswer{Version: protocol.NewestVersion, Features: features, CreditBytes: 1 << 20}).Append(answer)
 					protocol.EndFrame(answer, 0)
 					_, _ = conn.Write(answer)
 				}

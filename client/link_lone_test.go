@@ -225,7 +225,7 @@ func serveOverTCP(t *testing.T, handle func(broker *peer, r request)) string {
 		broker := &peer{t: t, conn: nc}
 		for r, err := readRequest(nc); err == nil; r, err = readRequest(nc) {
 			if r.Opcode == protocol.OpHello {
-				broker.answer(r, protocol.OK, &protocol.HelloAnswer{Version: protocol.Version, Features: requiredFeatures, CreditBytes: 1 << 20})
+				broker.answer(r, protocol.OK, &protocol.HelloAnswer{Version: protocol.NewestVersion, Features: requiredFeatures, CreditBytes: 1 << 20})
 			} else {
 				handle(broker, r)
 			}

@@ -12,7 +12,7 @@ import (
 
 const upgradeAdvice = "upgrade the broker"
 
-func TestDialRefusesABrokerThatLacksAFeatureOf011(t *testing.T) {
+func TestDialRefusesABrokerThatLacksARequiredFeature(t *testing.T) {
 	const situational = protocol.FeatureLogin | protocol.FeatureCluster | protocol.FeatureRelayed | protocol.FeatureWills
 	for rest := protocol.Features; rest != 0; rest &= rest - 1 {
 		bit := bits.TrailingZeros64(rest)
@@ -38,7 +38,7 @@ func TestAClientReportsAnOldBrokerAfterAReconnectAndOutlastsIt(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		var l logged
 		c, p := b.client(Options{Logger: l.logger()})
-		b.set(func() { b.hello.Features &^= protocol.FeatureLeaving })
+		b.set(func() { b.hello.Version = oldestVersion - 1 })
 		p.close()
 		<-b.accept().gone
 
@@ -55,7 +55,7 @@ func TestAClientReportsAnOldBrokerAfterAReconnectAndOutlastsIt(t *testing.T) {
 		for len(b.peers) > 0 {
 			b.accept().quiet()
 		}
-		b.set(func() { b.hello.Features |= protocol.FeatureLeaving })
+		b.set(func() { b.hello.Version = oldestVersion })
 		wait := going(func() error { return c.deleteTopic(t.Context(), "t") })
 		p = b.accept()
 		p.answer(p.expect(protocol.OpDeleteTopic, nil), protocol.OK, nil)
@@ -71,26 +71,16 @@ func TestARefusalKeepsItsDetailsIfExtraBytesFollow(t *testing.T) {
 	}
 }
 
-func TestABrokerOfVersion1GetsAKeyRatePerSecondWithoutItsPeriod(t *testing.T) {
+func TestDialRefusesABrokerBefore012AtOnce(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
-		b.hello.Version = 1
-		c, p := b.client(Options{})
-		update := func(per time.Duration) error {
-			return c.UpdateGroupWith(t.Context(), "g", GroupOptions{MaxKeyRate: 5, KeyRatePer: per})
+		b.hello.Version, b.hello.Features = 1, protocol.Features
+		c, err := Dial(t.Context(), "broker:1", Options{Dialer: b.dial, DialFor: time.Hour})
+		if err == nil {
+			defer c.Close()
 		}
-		wait := going(func() error { return update(time.Second) })
-		var got protocol.GroupRequest
-		p.answer(p.expect(protocol.OpUpdateGroup, &got), protocol.OK, nil)
-		ok(t, wait())
-		if want := (protocol.GroupRules{MaxKeyRate: 5}); got.Rules != want {
-			t.Errorf("the broker has got %+v, want %+v", got.Rules, want)
-		}
-
-		err := update(time.Minute)
 		wantErr(t, err, ErrUnsupported)
-		if err == nil || !strings.Contains(err.Error(), upgradeAdvice) {
-			t.Errorf("a rate per minute has ended with: %v", err)
+		if err == nil || !strings.Contains(err.Error(), "0.12 or later: "+upgradeAdvice) || len(b.dials) != 1 {
+			t.Errorf("%d attempts have ended with: %v", len(b.dials), err)
 		}
-		p.quiet()
 	})
 }

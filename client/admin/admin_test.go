@@ -35,7 +35,7 @@ func scripted(t *testing.T, answer func(op protocol.Opcode, request []byte) prot
 			switch h.Opcode {
 			case protocol.OpHello:
 				const situational = protocol.FeatureLogin | protocol.FeatureCluster | protocol.FeatureWills
-				body = &protocol.HelloAnswer{Version: 1, Features: protocol.Features &^ situational, CreditBytes: 1 << 20}
+				body = &protocol.HelloAnswer{Version: protocol.NewestVersion, Features: protocol.Features &^ situational, CreditBytes: 1 << 20}
 			default:
 				body = answer(h.Opcode, request)
 			}

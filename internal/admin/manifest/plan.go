@@ -373,11 +373,7 @@ func (p *planner) planBinding(ctx context.Context, group string, b binding, boun
 			if err != nil || b.hasTags || len(b.tags) == 0 {
 				return err
 			}
-			err = plumbing.HandBack(ctx, p.client, protocol.HandBackRequest{Subject: protocol.SubjectFilter, Group: group, Topic: b.name})
-			if errors.Is(err, client.ErrUnsupported) { // version 0.11 does not note who has set a filter
-				return nil
-			}
-			return err
+			return plumbing.HandBack(ctx, p.client, protocol.HandBackRequest{Subject: protocol.SubjectFilter, Group: group, Topic: b.name})
 		}
 	}
 	if err := p.syntax.CheckTags(b.tags); err != nil {

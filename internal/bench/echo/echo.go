@@ -115,7 +115,7 @@ func (l *eventLoop) Frame(p netconn.Peer, h protocol.Header, body []byte) bool {
 		// A client refuses a broker that lacks any other feature.
 		const lacking = protocol.FeatureLogin | protocol.FeatureCluster | protocol.FeatureRelayed | protocol.FeatureWills
 		a := protocol.HelloAnswer{
-			Version: protocol.Version, BrokerID: "echo", Epoch: 1, CreditBytes: netserver.DefaultCreditBytes,
+			Version: protocol.NewestVersion, BrokerID: "echo", Epoch: 1, CreditBytes: netserver.DefaultCreditBytes,
 			MaxFrameBytes: protocol.MaxFrameBytes, MaxBodyBytes: protocol.MaxBodyBytes, Features: protocol.Features &^ lacking,
 		}
 		out = a.Append(protocol.BeginFrame(out, answer))
