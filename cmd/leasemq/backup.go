@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -183,7 +184,7 @@ func isFile(path string) bool {
 
 func (a *app) restoreCommand() *cobra.Command {
 	var data string
-	var newIdentity bool
+	var newIdentity, replaceOriginal bool
 	c := &cobra.Command{
 		Use:   "restore FROM|-",
 		Short: "Create a data directory from a backup",
@@ -198,32 +199,42 @@ then are delivered again.
 
 For a copy that runs beside the original, such as a test system, pass --new-identity. Otherwise the
 original's clients cannot tell the two apart, and send to the copy if one of their addresses leads to
-it. The copy still has the original's jobs, schedules and users.`,
+it. The copy still has the original's jobs, schedules and users.
+
+If the backup knows of a standby or another site, a copy with the original's identity can stop
+production. The command then needs either --new-identity or --replace-original. Both flags work
+with every backup, so give a script the one that it means.`,
 		Example: `  leasemq restore /backup/leasemq --data /var/lib/leasemq
-  leasemq restore /backup/leasemq --config /etc/leasemq/leasemq.yaml
+  leasemq restore /backup/leasemq --config /etc/leasemq/leasemq.yaml --replace-original
   leasemq restore /backup/leasemq --data test-data --new-identity
   zstd -dc leasemq.tar.zst | leasemq restore - --data /var/lib/leasemq`,
 		Args: onePath("a directory with a backup or - for standard input"),
-		RunE: a.does(func(ctx context.Context, args []string) error { return a.restore(ctx, args[0], data, newIdentity) }),
+		RunE: a.does(func(ctx context.Context, args []string) error {
+			switch {
+			case newIdentity:
+				return a.restore(ctx, args[0], data, backup.NewIdentity)
+			case replaceOriginal:
+				return a.restore(ctx, args[0], data, backup.ReplaceOriginal)
+			}
+			return a.restore(ctx, args[0], data)
+		}),
 	}
 	c.Flags().StringVar(&data, "data", "", "`DIR` to restore into")
-	c.Flags().BoolVar(&newIdentity, "new-identity", false, "make clients treat the restored broker as another cluster")
+	c.Flags().BoolVar(&newIdentity, "new-identity", false, "the copy runs beside the original, and clients treat it as another cluster")
+	c.Flags().BoolVar(&replaceOriginal, "replace-original", false, "the copy takes the place of the original, and keeps its identity")
+	c.MarkFlagsMutuallyExclusive("new-identity", "replace-original")
 	a.dataFromConfig(c, &data)
 	c.MarkFlagsOneRequired("data", "config")
 	return c
 }
 
-func (a *app) restore(ctx context.Context, from, data string, newIdentity bool) error {
+func (a *app) restore(ctx context.Context, from, data string, options ...backup.RestoreOption) error {
 	if data == "" {
 		return usageError{errors.New("--data needs a value")}
 	}
 	if from != "-" && isFile(from) {
 		return usageError{fmt.Errorf("%s is a file, and a stream is read from standard input: 'zstd -dc %[1]s | leasemq restore - --data %[2]s', "+
 			"or if it is not compressed 'leasemq restore - --data %[2]s < %[1]s'", from, data)}
-	}
-	var options []backup.RestoreOption
-	if newIdentity {
-		options = append(options, backup.NewIdentity)
 	}
 	began := time.Now()
 	var m *backup.Manifest
@@ -239,10 +250,16 @@ func (a *app) restore(ctx context.Context, from, data string, newIdentity bool) 
 	if errors.Is(err, backup.ErrNotEmpty) {
 		return usageError{err}
 	}
+	if errors.Is(err, backup.ErrKnowsSites) {
+		return usageError{fmt.Errorf("nothing was restored: %w. "+
+			"If the copy replaces the original, which is lost or stopped for good, run: %s --replace-original. "+
+			"If it runs beside the original, as a test system does, run: %[2]s --new-identity",
+			err, "leasemq restore "+shellWord(from)+" --data "+shellWord(data))}
+	}
 	if err != nil {
 		return fmt.Errorf("nothing was restored: %w", err)
 	}
-	if site := backup.ReadSite(ctx, data); site.HasMoved() && !newIdentity {
+	if site := backup.ReadSite(ctx, data); site.HasMoved() && !slices.Contains(options, backup.NewIdentity) {
 		a.note("leasemq: warning: the restored broker will refuse changes, as its original did: %s", escaped(site.WhyStopped()))
 	}
 	return a.print(backupLineOf(m, m.Bytes(), began), func(w io.Writer) {

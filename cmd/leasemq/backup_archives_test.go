@@ -28,7 +28,7 @@ func TestEveryArchiveIsWholeAfterBackupAndRestore(t *testing.T) {
 			b.crash()
 			succeeds(t, "", "log", "verify", "--data", data)
 			succeeds(t, "", "log", "verify", "--data", copied)
-			succeeds(t, "", "restore", copied, "--data", restored)
+			succeeds(t, "", "restore", copied, "--data", restored, "--replace-original")
 			succeeds(t, "", "log", "verify", "--data", restored)
 
 			b = start(restored)

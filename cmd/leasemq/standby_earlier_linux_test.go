@@ -52,12 +52,66 @@ func awaitReplaced(t *testing.T, addr string) {
 	saysEventually(t, exitOK, "replaced", "stats", "--addr", addr)
 }
 
-// restoreOf backs a broker up, and restores the backup to a new directory.
-func restoreOf(t *testing.T, b *bench.Child, flags ...string) (dir string, restored result) {
+// restoreOf backs a broker up, and restores the backup to a new directory as the broker's replacement.
+func restoreOf(t *testing.T, b *bench.Child) (dir string, restored result) {
 	t.Helper()
 	saved, dir := testdir.New(t), filepath.Join(testdir.New(t), "data")
 	succeeds(t, "", "backup", saved, "--addr", b.Addr)
-	return dir, succeeds(t, "", append([]string{"restore", saved, "--data", dir}, flags...)...)
+	return dir, succeeds(t, "", "restore", saved, "--data", dir, "--replace-original")
+}
+
+// A rehearsed take-over gives a staging copy a higher number than production has. With production's identity, the copy tells
+// that number to the earlier site, from which production hears it.
+func TestStagingCopyStopsProductionOnlyIfItWasRestoredAsItsReplacement(t *testing.T) {
+	t.Parallel()
+	earlier := startBroker(t, testdir.New(t), reservedAddr(t))
+	production := failOver(t, earlier)
+	awaitReplaced(t, startBroker(t, earlier.Dir, earlier.Addr).Addr)
+	saved, dir := testdir.New(t), filepath.Join(testdir.New(t), "data")
+	succeeds(t, "", "backup", saved, "--addr", production.Addr)
+	restore := []string{"restore", saved, "--data", dir}
+
+	command := "leasemq " + strings.Join(restore, " ")
+	fails(t, exitUsage, command+" --replace-original", restore...)
+	fails(t, exitUsage, command+" --new-identity", restore...)
+	fails(t, exitUsage, "replace-original", append(restore, "--replace-original", "--new-identity")...)
+
+	succeeds(t, "", append(restore, "--new-identity")...)
+	staging := startBroker(t, dir, reservedAddr(t))
+	rehearsed := failOver(t, staging)
+	fails(t, exitError, "the broker knows "+staging.Addr+"\n", "broker", "forget-site", earlier.Addr, "--addr", rehearsed.Addr)
+	commandLine(t, production, "send --topic orders new")
+
+	dir, _ = restoreOf(t, production)
+	failOver(t, startBroker(t, dir, reservedAddr(t)))
+	awaitReplaced(t, production.Addr)
+}
+
+func TestRestoreAsksForItsPurposeOnceTheBrokerHasHadAStandby(t *testing.T) {
+	t.Parallel()
+	b := startBroker(t, testdir.New(t), reservedAddr(t))
+	restore := func(flags ...string) (_ result, unreadBytes int) {
+		stream := strings.NewReader(commandLine(t, b, "backup -").stdout)
+		r := leasemq(t, stream, append([]string{"restore", "-", "--data", filepath.Join(testdir.New(t), "data")}, flags...)...)
+		return r, stream.Len()
+	}
+	const bodyBytes = 100_000
+	commandLine(t, b, "send --topic orders --compress none "+strings.Repeat("x", bodyBytes))
+	if r, _ := restore(); r.code != exitOK {
+		t.Errorf("without a standby: %+v", r)
+	}
+	copyOf(t, b.Addr)
+	if r, _ := restore(); r.code != exitUsage {
+		t.Errorf("with a standby in the log: %+v", r)
+	}
+	noError(t, b.Stop(patience)) // this writes a snapshot
+	b = startBroker(t, b.Dir, b.Addr)
+	if r, unreadBytes := restore(); r.code != exitUsage || unreadBytes < bodyBytes {
+		t.Errorf("with a standby in a snapshot, %d bytes were left unread: %+v", unreadBytes, r)
+	}
+	if r, _ := restore("--replace-original"); r.code != exitOK {
+		t.Errorf("as a replacement: %+v", r)
+	}
 }
 
 func TestSiteThatHasNeverServedDoesNotStopItsSource(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/leasemq/leasemq/internal/state/sites"
@@ -36,17 +37,26 @@ type restorer struct {
 	ctx        context.Context
 	data       string
 	began      time.Time
+	options    []RestoreOption
+	hasSegment bool            // store has been called for a segment
 	files      map[string]File // the stored files, by name
 	onProgress func(Progress)
 	done       Progress
 }
 
-// RestoreOption makes the restored data directory differ from its backup.
+// RestoreOption says what the restored data directory is for. A backup that knows of other sites needs one.
 type RestoreOption uint8
 
-// NewIdentity replaces the receipt key. Clients then take the broker for another cluster, and their receipts are invalid
-// there.
-const NewIdentity RestoreOption = 1
+const (
+	// NewIdentity is for a copy that runs beside the original, and replaces the receipt key. Clients then take the broker
+	// for another cluster, and their receipts are invalid there.
+	NewIdentity RestoreOption = iota + 1
+	// ReplaceOriginal is for a copy that takes the place of the original, and keeps its identity.
+	ReplaceOriginal
+)
+
+// ErrKnowsSites refuses a restore without a RestoreOption. Sites obey every broker that has their identity.
+var ErrKnowsSites = errors.New("the backup knows of a standby or another site, so a copy that keeps its identity can stop production")
 
 // FromDirectory restores the backup in from to the data directory data, which must be empty.
 func FromDirectory(ctx context.Context, from, data string, tell func(Progress), options ...RestoreOption) (*Manifest, error) {
@@ -155,13 +165,16 @@ func restore(ctx context.Context, data string, tell func(Progress), options []Re
 		return nil, err
 	}
 	defer lock.Close()
-	r := &restorer{ctx: ctx, data: data, began: time.Now(), files: map[string]File{}, onProgress: tell}
+	r := &restorer{ctx: ctx, data: data, began: time.Now(), options: options, files: map[string]File{}, onProgress: tell}
 	if err := r.clear(); err != nil {
 		return nil, err
 	}
 	m, err := fill(r)
 	if err == nil {
 		err = r.check(m)
+	}
+	if err == nil {
+		err = r.checkSites()
 	}
 	origin := sites.Restored
 	if err == nil && slices.Contains(options, NewIdentity) {
@@ -175,6 +188,17 @@ func restore(ctx context.Context, data string, tell func(Progress), options []Re
 		return nil, errors.Join(err, r.clear())
 	}
 	return m, r.moveIntoPlace(origin)
+}
+
+// checkSites returns ErrKnowsSites if the files that are stored so far need a RestoreOption, and there is none.
+func (r *restorer) checkSites() error {
+	if len(r.options) > 0 {
+		return nil
+	}
+	if site := ReadSite(r.ctx, filepath.Join(r.data, restoringName)); site.KnowsOthers() {
+		return ErrKnowsSites
+	}
+	return r.ctx.Err()
 }
 
 // checkEmpty refuses a data directory that contains anything but the remains of an interrupted restore.
@@ -223,6 +247,13 @@ func (r *restorer) clear() error {
 
 // store writes a file to the directory restoringName, and records its size and checksum.
 func (r *restorer) store(name string, from io.Reader) error {
+	// The snapshots precede the log, so an operator in a hurry is usually refused before the long part of the copy.
+	if strings.HasPrefix(name, "log/") && !r.hasSegment {
+		r.hasSegment = true
+		if err := r.checkSites(); err != nil {
+			return err
+		}
+	}
 	path := pathIn(r.data, restoringName+"/"+name)
 	for _, dir := range []string{"log", "snapshots"} {
 		if err := os.MkdirAll(filepath.Join(r.data, restoringName, dir), 0o700); err != nil {

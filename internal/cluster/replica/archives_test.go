@@ -132,7 +132,7 @@ func wantWholeRestore(t *testing.T, c archivedCluster) {
 	}
 	_, err = backup.Verify(c.ctx, copied, nil)
 	must(t, err)
-	_, err = backup.FromDirectory(c.ctx, copied, data, nil)
+	_, err = backup.FromDirectory(c.ctx, copied, data, nil, backup.ReplaceOriginal)
 	must(t, err)
 	wantVerified(t, data)
 

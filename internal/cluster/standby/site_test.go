@@ -16,13 +16,13 @@ import (
 )
 
 // backUp makes a backup, and returns a function that starts a broker on a restored copy.
-func (s *site) backUp(options ...backup.RestoreOption) (restore func() *site) {
+func (s *site) backUp(option backup.RestoreOption) (restore func() *site) {
 	saved := testdir.New(s.t)
 	_, err := backup.ToDirectory(s.t.Context(), s.Client, saved, backup.Options{})
 	must(s.t, err)
 	return func() *site {
 		data := filepath.Join(testdir.New(s.t), "data")
-		_, err = backup.FromDirectory(s.t.Context(), saved, data, nil, options...)
+		_, err = backup.FromDirectory(s.t.Context(), saved, data, nil, option)
 		must(s.t, err)
 		return startSite(s.t, data)
 	}
@@ -37,13 +37,13 @@ func TestClientReturnsToOldDataOnlyOnPurpose(t *testing.T) {
 		old, dns := newSite(t), new(name)
 		dns.Store(old)
 		c, r := dns.dial(t), newStandby(old)
-		restoreOld := old.backUp()
+		restoreOld := old.backUp(backup.ReplaceOriginal)
 		old.crash()
 		r.stop()
 		promoted, _ := promote(t, r.dir)
 		dns.Store(promoted)
 		must(t, trySend(t, c, time.Minute))
-		restorePromoted := promoted.backUp()
+		restorePromoted := promoted.backUp(backup.ReplaceOriginal)
 
 		old.start()
 		promoted.stop()
@@ -72,7 +72,7 @@ func TestRestoredBackupOfAMovedSourceStaysMoved(t *testing.T) {
 		source := newSite(t)
 		newStandby(source)
 		source.move()
-		restored := source.backUp()()
+		restored := source.backUp(backup.ReplaceOriginal)()
 		if err := trySend(t, restored.Client, 10*time.Second); err == nil {
 			t.Fatal("the restored broker has confirmed a send")
 		}

@@ -175,7 +175,7 @@ func (o *operator) restore(m *machine) {
 	o.t.Logf("%s is restored to turn %d", m.addr, m.backupFrom[saved].turn)
 	o.halt(m)
 	m.dir, m.follows = filepath.Join(testdir.New(o.t), "data"), ""
-	_, err := backup.FromDirectory(o.t.Context(), saved, m.dir, nil)
+	_, err := backup.FromDirectory(o.t.Context(), saved, m.dir, nil, backup.ReplaceOriginal)
 	must(o.t, err)
 	before := m.intent
 	if m.intent = m.backupFrom[saved]; m == o.current && m.intent != before {

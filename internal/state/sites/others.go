@@ -17,6 +17,9 @@ type Stop struct {
 	AtMs uint64 // wall clock, ms since 1970
 }
 
+// KnowsOthers reports whether the site knows of a standby, of an earlier site or of a successor.
+func (f *Facts) KnowsOthers() bool { return len(f.Standbys)+len(f.Earlier) > 0 || f.HasMoved() }
+
 // AddEarlier adds addresses to Earlier, or renews them. The oldest ones give way beyond protocol.MaxEarlierSites.
 func (f *Facts) AddEarlier(addrs []protocol.SiteAddress) {
 	for _, x := range addrs {
