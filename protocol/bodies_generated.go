@@ -4053,6 +4053,10 @@ func (m *RegisterRequest) Append(dst []byte) []byte {
 	for i := range m.Receipts {
 		dst = appendShort(dst, m.Receipts[i])
 	}
+	if !m.Provisional {
+		return dst
+	}
+	dst = appendBool(dst, m.Provisional)
 	return dst
 }
 
@@ -4069,6 +4073,15 @@ func (m *RegisterRequest) Decode(b []byte) error {
 	for i := range m.Receipts {
 		r.entry("receipts", i)
 		m.Receipts[i] = r.short("receipt")
+	}
+	r.list = ""
+	if len(r.b) == 0 {
+		m.Provisional = false
+	} else {
+		m.Provisional = r.bool("provisional")
+		if !m.Provisional {
+			r.fail(Invalid, "provisional", 0, "is present but false")
+		}
 	}
 	return r.done()
 }

@@ -55,7 +55,7 @@ type HelloAnswer struct {
 // RegisterRequest opens a session. With FlagCreate, the broker creates the group if it is missing.
 //
 //wire:layout "REGISTER request" Nonce Previous ReclaimMs Group:name ConsumerID ClientInfo:text
-//wire:layout Receipts:max=MaxReclaimReceipts,as=Receipt
+//wire:layout Receipts:max=MaxReclaimReceipts,as=Receipt Provisional:optional
 type RegisterRequest struct {
 	Group      string
 	ConsumerID string // a later registration with the same id fences this session
@@ -68,6 +68,9 @@ type RegisterRequest struct {
 	// since is leased to the new session for ReclaimMs, or for the group's default if that is 0.
 	Receipts  [][]byte
 	ReclaimMs uint32
+	// Provisional makes a group that the request creates provisional, and lets a provisional group stay so. Any other
+	// registration makes the group an ordinary one. It needs version 3 of the protocol.
+	Provisional bool
 }
 
 // RegisterAnswer describes the new session.

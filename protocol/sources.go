@@ -15,14 +15,16 @@ const (
 	SourceWorkers    Source = 3
 	SourceOperator   Source = 4
 	SourceHandedBack Source = 5 // the operator's value, which workers may now replace
+	// SourceProvisional is the source of the hold of a provisional group; see IsProvisional.
+	SourceProvisional Source = 6
 )
 
 // String returns the word that commands and the console show.
 func (s Source) String() string {
-	if s > SourceHandedBack {
+	if s > SourceProvisional {
 		return "unknown"
 	}
-	return [...]string{"stored", "default", "profile", "workers", "operator", "handed back"}[s]
+	return [...]string{"stored", "default", "profile", "workers", "operator", "handed back", "provisional"}[s]
 }
 
 // PutRulesRequest creates a group or changes its rules for an operator. The answer has no body.

@@ -281,6 +281,7 @@ func vectors() []vector {
 			CreditBytes: 4 << 20, MaxFrameBytes: MaxFrameBytes, MaxBodyBytes: MaxBodyBytes, Shard: "a",
 		}).of("SHARD"),
 		request("REGISTER", OpRegister, &RegisterRequest{Group: "billing", ConsumerID: "host-3:9921", ClientInfo: "shop/1.4", Nonce: [16]byte(countingBytes(0x10, 16)), Previous: session - 3, ReclaimMs: 60_000, Receipts: [][]byte{{1, 2, 3}, receipt[:5]}}).with(FlagCreate, 0),
+		request("REGISTER", OpRegister, &RegisterRequest{Group: "look", ConsumerID: "host-3:9921", Provisional: true}).with(FlagCreate, 0).of("a provisional group"),
 		answer("REGISTER", OpRegister, &RegisterAnswer{Session: session, Generation: 4, HeartbeatMs: 3000, TimeoutMs: 10_000, GroupVersion: 12, InvisibleMs: 30_000, MaxInvisibleMs: 21_600_000, Reclaimed: []Reclaimed{
 			{Status: OK, Token: vectorEpoch<<32 | 12, Attempt: 3, RemainingMs: 60_000, RenewalsLeft: 3, BudgetMs: 64_800_000, Receipt: receipt},
 			{Status: Stale, Reason: ReasonRegranted, Token: vectorEpoch<<32 | 11, AgoMs: 4100},
