@@ -1,8 +1,5 @@
 package codec
 
-// OtherSitesFormat is the first format that has OTHER_SITES.
-const OtherSitesFormat = 15
-
 // TypeOtherSites replaces all that a broker or a cluster knows of the sites before it, and of the one that has stopped it.
 const TypeOtherSites Type = 121
 

@@ -162,21 +162,11 @@ func (r *Relay) poll(ctx context.Context) {
 	var topics sync.WaitGroup
 	defer topics.Wait()
 	failures := failureLog{log: r.log, message: "cannot read the outbox"}
-	// Rows that have the error wrongShardPrefix must precede the later rows of their keys.
-	mustRetryRefused := true
 	for sleep(ctx, pollInterval) {
 		if !r.isActive() {
-			mustRetryRefused = true
 			continue
 		}
-		var ages map[string]float64
-		var err error
-		if mustRetryRefused {
-			err = r.table.clearErrors(ctx, wrongShardPrefix)
-		}
-		if mustRetryRefused = err != nil; err == nil {
-			ages, err = r.table.topics(ctx)
-		}
+		ages, err := r.table.topics(ctx)
 		r.health.notePoll(ages, err)
 		if ctx.Err() == nil && failures.note(err) {
 			sleep(ctx, retryInterval)

@@ -13,9 +13,6 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// wrongShardPrefix begins the error with which a relay of 0.11 has marked a row that a shard had refused.
-const wrongShardPrefix = "wrong shard: "
-
 // target is a shard, or the only broker.
 type target struct {
 	client   *client.Client

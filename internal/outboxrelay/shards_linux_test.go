@@ -118,7 +118,6 @@ func relayWithoutShards(t *testing.T, a *shop) {
 	}
 	r.stop()
 
-	s.exec("UPDATE leasemq_outbox SET error = 'wrong shard: as a relay of 0.11 has marked it'")
 	onB = append(onB, s.insertNumbered(keyOfShard("b"), 3, 5)...)
 	s.startShardedRelay()
 	s.awaitRows("1 = 1", 0)

@@ -190,24 +190,6 @@ func (t *Table) highestID(ctx context.Context) (id int64, err error) {
 	return id, err
 }
 
-// clearErrors lets the rows be sent again whose error begins with prefix. It reads them first, because an UPDATE that
-// scans would wait for the rows of open transactions.
-func (t *Table) clearErrors(ctx context.Context, prefix string) error {
-	query := fmt.Sprintf("SELECT id, token, 0, '' FROM leasemq_outbox WHERE error <> '' AND error LIKE %s LIMIT %d", t.placeholder(1), maxBatchRows)
-	for {
-		reading, cancel := t.limitStatement(ctx)
-		rows, err := t.queryRows(reading, query, prefix+"%")
-		cancel()
-		if err != nil || len(rows) == 0 {
-			return explain(err)
-		}
-		where, args := t.where(nil, rows)
-		if affected, err := t.exec(ctx, t.dialect.update+" SET error = ''"+where, args...); err != nil || affected == 0 {
-			return err
-		}
-	}
-}
-
 // fromStart is below every id.
 const fromStart = math.MinInt64
 

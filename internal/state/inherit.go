@@ -10,9 +10,6 @@ import (
 // Retention copies a group's unfinished jobs forward and moves the beginning of their queue past them. If that group is
 // deleted, or has only served a look with pop, the topic's next group inherits those copies.
 
-// InheritFormat is the first format version in which a subscription can start below the beginning of a queue.
-const InheritFormat = 15
-
 // HasCopiesToInherit reports whether a new group of the topic with that id gets the copies below the beginnings of its
 // queues. A topic with limits has none, because they cannot be told from copies of the messages that it has deleted.
 func (st *State) HasCopiesToInherit(topic uint32) bool {

@@ -7,7 +7,6 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -194,7 +193,7 @@ func (sb *subscriptions) subscribe(group, topicSlot uint32, filter, starts []uin
 		Topic: sb.State.Topics.At(topicSlot).ID, Filter: filter, Starts: starts,
 	}
 	g, _ := sb.State.Sessions.GroupByID(group)
-	inherits := !g.Rules.Assigned && sb.Journal.Format() >= state.InheritFormat && sb.State.HasCopiesToInherit(rec.Topic)
+	inherits := !g.Rules.Assigned && sb.State.HasCopiesToInherit(rec.Topic)
 	for i, q := range sb.State.Topics.QueuesOf(topicSlot) {
 		if !inherits || sb.State.Topics.CopiesBelowBegin(q) == 0 {
 			starts[i] = max(starts[i], sb.State.Topics.Queue(q).Begin)

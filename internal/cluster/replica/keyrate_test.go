@@ -1,13 +1,11 @@
 package replica
 
 import (
-	"errors"
 	"fmt"
 	"testing"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 
@@ -69,33 +67,6 @@ func TestRatesPerMinuteHoldThroughFailOvers(t *testing.T) {
 			if took := at[quota].Sub(at[0]); took < time.Minute-jitter {
 				t.Fatalf("tenant %s has %d starts in %v", tenant, jobs, took)
 			}
-		}
-	})
-}
-
-func TestAPeriodOfAKeysRateWaitsForTheUpgrade(t *testing.T) {
-	t.Parallel()
-	tell(t, inUpgrade, func(t *testing.T, s *story) {
-		setRates := func(per time.Duration) [3]error {
-			rules := client.GroupOptions{MaxKeyRate: 20, KeyRatePer: per}
-			return [...]error{
-				s.CreateGroupWith(s.ctx, per.String(), rules),
-				s.UpdateGroupWith(s.ctx, "g", rules),
-				s.SetKeyLimit(s.ctx, "g", "tenant", client.KeyLimit{Running: 1, Rate: 20, RatePer: per}),
-			}
-		}
-		if errs := setRates(time.Second); errs != [3]error{} {
-			t.Errorf("rates per second get %v", errs)
-		}
-		for i, err := range setRates(time.Minute) {
-			if !errors.Is(err, client.ErrUnsupported) {
-				t.Errorf("during the upgrade, request %d gets %v", i, err)
-			}
-		}
-		s.net.pretendOld()
-		s.eventually("the format rises", time.Minute, func() bool { return s.awaitLeader().format() == codec.NewestFormat })
-		if errs := setRates(time.Minute); errs != [3]error{} {
-			t.Errorf("after the upgrade, rates per minute get %v", errs)
 		}
 	})
 }

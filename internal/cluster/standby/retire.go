@@ -29,7 +29,7 @@ const (
 )
 
 // Retirer compares the site of a data directory with its earlier sites. Every node of a cluster runs one, because only one
-// node may have the client certificate, or the addresses that the log's format cannot store yet.
+// node may have the client certificate, or the addresses that the log does not have yet.
 type Retirer struct {
 	Dir    string
 	Logger *slog.Logger
@@ -87,13 +87,12 @@ func (x *retiring) facts() (f sites.Facts, isOpen bool) {
 	return f, isOpen
 }
 
-// importAddresses moves the addresses from the file into the log. It reports whether the leader has answered.
-func (x *retiring) importAddresses(ctx context.Context) (isAnswered bool) {
+// importAddresses moves the addresses from the file into the log. It reports whether the leader has stored them.
+func (x *retiring) importAddresses(ctx context.Context) (isStored bool) {
 	var f sites.Facts
 	f.AddEarlier(x.old.addresses())
-	a, err := x.tellOwn(ctx, protocol.CompareSitesRequest{Earlier: f.Earlier})
-	if err != nil || !a.isProven { // the cluster has no leader, or has a node of 0.11
-		return err == nil || errors.Is(err, errCannotRetire)
+	if a, err := x.tellOwn(ctx, protocol.CompareSitesRequest{Earlier: f.Earlier}); err != nil || !a.isProven {
+		return false
 	}
 	x.isImported.Store(true)
 	if err := (OldSite{Cert: x.old.Cert, CertKey: x.old.CertKey}).write(x.Dir); err != nil {

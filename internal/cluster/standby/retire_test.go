@@ -201,25 +201,19 @@ func answering(servers *sync.WaitGroup, bodies ...protocol.Body) Dialer {
 
 func TestHigherNumberWithoutAProofIsOnlyLogged(t *testing.T) {
 	const highest = 1<<32 - 1
-	for version, answer := range map[uint8]protocol.Body{
-		1: &protocol.RetireSiteAnswer{Site: highest},
-		2: &protocol.CompareSitesAnswer{Site: highest, Proof: "wrong"},
-	} {
-		t.Run(fmt.Sprint("version ", version), func(t *testing.T) {
-			simulate(t, func(t *testing.T) {
-				promoted := promotedSite(t, ofSource)
-				key, err := readKey(promoted.options.Dir)
-				must(t, err)
-				var servers sync.WaitGroup
-				defer servers.Wait()
-				hello := &protocol.HelloAnswer{Version: version, BrokerID: sites.Identity(key)}
-				if log := promoted.tellFor(answering(&servers, hello, answer)); strings.Count(log, "without a proof") != 1 {
-					t.Errorf("the log says:\n%s", log)
-				}
-				promoted.send(1)
-			})
-		})
-	}
+	simulate(t, func(t *testing.T) {
+		promoted := promotedSite(t, ofSource)
+		key, err := readKey(promoted.options.Dir)
+		must(t, err)
+		var servers sync.WaitGroup
+		defer servers.Wait()
+		hello := &protocol.HelloAnswer{Version: protocol.Version, BrokerID: sites.Identity(key)}
+		answer := &protocol.CompareSitesAnswer{Site: highest, Proof: "wrong"}
+		if log := promoted.tellFor(answering(&servers, hello, answer)); strings.Count(log, "without a proof") != 1 {
+			t.Errorf("the log says:\n%s", log)
+		}
+		promoted.send(1)
+	})
 }
 
 func TestAddressesMoveIntoTheLogAndCertificatesStayLocal(t *testing.T) {

@@ -14,12 +14,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-const (
-	// maxAnswerBytes bounds what is read from an address, which may lead to any server.
-	maxAnswerBytes = 4096
-	// compareSitesVersion is the first version of the protocol whose brokers know COMPARE_SITES.
-	compareSitesVersion = 2
-)
+// maxAnswerBytes bounds what is read from an address, which may lead to any server.
+const maxAnswerBytes = 4096
 
 // Dialer opens a TCP connection.
 type Dialer = func(ctx context.Context, addr string) (net.Conn, error)
@@ -44,10 +40,9 @@ func isUnintelligible(err error) bool {
 // siteConn is a connection to a leader that has stated the identity of key.
 type siteConn struct {
 	net.Conn
-	key     sites.Prover
-	version uint8
-	epoch   uint32
-	site    uint32
+	key   sites.Prover
+	epoch uint32
+	site  uint32
 }
 
 // call passes a connection to the site of a data directory to talk. It uses no client, because that would log in.
@@ -72,14 +67,14 @@ func (via Route) call(ctx context.Context, dir, addr string, talk func(siteConn)
 	}
 	var hello protocol.HelloAnswer
 	err = exchange(c, protocol.OpHello, &protocol.HelloRequest{
-		MinVersion: protocol.Version, MaxVersion: compareSitesVersion,
+		MinVersion: protocol.Version, MaxVersion: protocol.Version,
 		Features: protocol.FeatureLogin | protocol.FeatureSites, ClientInfo: "promoted standby",
 	}, &hello)
 	greeted := err == nil
 	if greeted && hello.BrokerID != sites.Identity(key) {
 		return errForeign
 	} else if greeted {
-		err = talk(siteConn{c, key, hello.Version, hello.Epoch, hello.Site})
+		err = talk(siteConn{c, key, hello.Epoch, hello.Site})
 	}
 	refusal, _ := errors.AsType[*protocol.RequestError](err)
 	switch {
@@ -150,12 +145,8 @@ type comparison struct {
 	isProven bool
 }
 
-// compare sends a COMPARE_SITES. A broker of 0.11 gets only the number, and its answer has no proof.
+// compare sends a COMPARE_SITES.
 func (c siteConn) compare(r protocol.CompareSitesRequest) (comparison, error) {
-	if c.version < compareSitesVersion {
-		a, err := c.retire(protocol.RetireSiteRequest{Site: r.Site})
-		return comparison{highest: max(a.Site, a.Successor), stopped: a.Successor != 0}, err
-	}
 	var a protocol.CompareSitesAnswer
 	r.Proof = c.key.OfComparison(r)
 	err := exchange(c, protocol.OpCompareSites, &r, &a)

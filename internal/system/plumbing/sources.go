@@ -2,7 +2,6 @@ package plumbing
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	"github.com/leasemq/leasemq/client"
@@ -38,10 +37,10 @@ func (s Sources) Text(x *protocol.Rule) string {
 	return ""
 }
 
-// GroupSources returns the sources of a group's rules. They are nil while the broker, or one of its nodes, has version 0.11.
+// GroupSources returns the sources of a group's rules.
 func GroupSources(ctx context.Context, c *client.Client, group string) (Sources, error) {
 	a, err := showSources(ctx, c, group)
-	if a == nil {
+	if err != nil {
 		return nil, err
 	}
 	sources := Sources{}
@@ -51,22 +50,15 @@ func GroupSources(ctx context.Context, c *client.Client, group string) (Sources,
 	return sources, nil
 }
 
-// MayWorkersAddTags reports whether no operator has set the filter of a group on a topic, and the broker lets workers add tags.
+// MayWorkersAddTags reports whether no operator has set the filter of a group on a topic.
 func MayWorkersAddTags(ctx context.Context, c *client.Client, group, topic string) (bool, error) {
 	a, err := showSources(ctx, c, group)
-	return a != nil && !slices.Contains(a.Topics, topic), err
+	return err == nil && !slices.Contains(a.Topics, topic), err
 }
 
-// showSources returns no answer and no error while the broker, or one of its nodes, has version 0.11.
-func showSources(ctx context.Context, c *client.Client, group string) (*protocol.ShowSourcesAnswer, error) {
-	var a protocol.ShowSourcesAnswer
-	switch err := clienthook.Of(c).Call(ctx, protocol.OpShowSources, protocol.CheckName("group", group), &protocol.NameRequest{Name: group}, &a); {
-	case errors.Is(err, client.ErrUnsupported):
-		return nil, nil
-	case err != nil:
-		return nil, err
-	}
-	return &a, nil
+func showSources(ctx context.Context, c *client.Client, group string) (a protocol.ShowSourcesAnswer, err error) {
+	err = clienthook.Of(c).Call(ctx, protocol.OpShowSources, protocol.CheckName("group", group), &protocol.NameRequest{Name: group}, &a)
+	return a, err
 }
 
 // SourceOf returns the source of a unique rule or a schedule, which workers have declared or an operator has set.

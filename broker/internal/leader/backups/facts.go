@@ -29,12 +29,12 @@ func (sb *Standbys) currentFacts() (f sites.Facts) {
 
 // changeFacts appends the records for what change does to the facts, if it does anything. It needs the lock.
 func (sb *Standbys) changeFacts(disk journal.DiskClass, change func(*sites.Facts)) error {
-	f, format := sb.State.Site(), sb.Journal.Format()
-	before := recordsOf(&f, format)
+	f := sb.State.Site()
+	before := recordsOf(&f)
 	change(&f)
 	var changed []codec.StateRecord
 	need := journal.Need{Disk: disk, What: whatFacts}
-	for i, record := range recordsOf(&f, format) {
+	for i, record := range recordsOf(&f) {
 		if payload := record.Append(nil); !bytes.Equal(payload, before[i].Append(nil)) {
 			changed = append(changed, record)
 			need.Bytes += node.SmallRecordBytes + len(payload)
@@ -51,12 +51,8 @@ func (sb *Standbys) changeFacts(disk journal.DiskClass, change func(*sites.Facts
 	return err
 }
 
-// recordsOf returns the records that store as much of f as a format can. SITE is the last, so that no crash leaves a
-// stopped site without the reason.
-func recordsOf(f *sites.Facts, format uint32) []codec.StateRecord {
-	if format < codec.OtherSitesFormat {
-		return []codec.StateRecord{f.Record()}
-	}
+// recordsOf returns the records that store f. SITE is the last, so that no crash leaves a stopped site without the reason.
+func recordsOf(f *sites.Facts) []codec.StateRecord {
 	return []codec.StateRecord{f.OthersRecord(), f.Record()}
 }
 

@@ -1,7 +1,6 @@
 package backups
 
 import (
-	"cmp"
 	"fmt"
 	"time"
 
@@ -49,7 +48,6 @@ func (sb *Standbys) setHandedOver(handedOver bool) {
 func (sb *Standbys) enforce(f sites.Facts) {
 	wasMoved, wasReplaced := sb.final.Swap(f.Final) != 0, sb.replaced.Swap(f.Successor != 0)
 	sb.Site.Store(f.Number)
-	f.Stop = cmp.Or(f.Stop, sb.lastStop)
 	sb.HandOver.Store(&node.HandOver{Text: f.WhyStopped(), PromisesGrace: f.Final != 0})
 	if f.GraceEndMs > sb.Lease.Now() {
 		sb.State.Sessions.DelayTimeouts(f.GraceEndMs)

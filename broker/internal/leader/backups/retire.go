@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/leasemq/leasemq/broker/internal/request"
-	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/state/sites"
 	"github.com/leasemq/leasemq/internal/storage/actionlog"
 	"github.com/leasemq/leasemq/protocol"
@@ -18,8 +17,6 @@ var (
 	// errReplaced refuses what makes no sense for a site that a promoted standby has replaced.
 	errReplaced = request.Refusal(protocol.Invalid, 0, "a promoted standby has replaced the broker")
 	errNoProof  = request.Refusal(protocol.NotAllowed, 0, "the proof is not that of a copy of this broker's data")
-	errOldNodes = request.Refusal(protocol.Unsupported, 0,
-		"the cluster stores the addresses of earlier sites only once all of its nodes are upgraded")
 )
 
 // Retire answers a RETIRE_SITE, which has a proof in place of a login.
@@ -48,10 +45,6 @@ func (sb *Standbys) Compare(o *request.Request, r *protocol.CompareSitesRequest)
 		o.Refused(errNoProof)
 		return
 	}
-	if len(r.Earlier) > 0 && sb.Journal.Format() < codec.OtherSitesFormat {
-		o.Refused(errOldNodes)
-		return
-	}
 	number, earlier, action := r.Site, slices.Clone(r.Earlier), newStopAction(o, r.HeardAt)
 	o.Lookup(&sb.workers, func() (protocol.Body, error) {
 		sb.moving.Lock()
@@ -69,10 +62,6 @@ func (sb *Standbys) Compare(o *request.Request, r *protocol.CompareSitesRequest)
 
 // Forget answers a FORGET_SITE.
 func (sb *Standbys) Forget(o *request.Request, r *protocol.ForgetSiteRequest) {
-	if sb.Journal.Format() < codec.OtherSitesFormat {
-		o.Refused(errOldNodes)
-		return
-	}
 	addr := r.Addr
 	o.Lookup(&sb.workers, func() (protocol.Body, error) {
 		sb.moving.Lock()
@@ -132,7 +121,6 @@ func (sb *Standbys) stopSite(action actionlog.Entry, setSuccessor func(*sites.Fa
 	action.Details = "a newer site has replaced this one; to stop that site and serve here again, run: " + sites.ServeAgainCommand
 	err := sb.handOver(func(f *sites.Facts) {
 		f.Stop = sites.Stop{By: action.Address, AtMs: uint64(max(action.Time.UnixMilli(), 0))}
-		sb.lastStop = f.Stop
 		setSuccessor(f)
 	})
 	if err == nil {

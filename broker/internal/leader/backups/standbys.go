@@ -38,8 +38,6 @@ type Standbys struct {
 	moving      sync.Mutex    // held while a move begins or ends; taken before the journal lock
 	final       atomic.Uint64 // protocol.FollowLogAnswer.Final; 0 until the log has the move
 	callingOff  atomic.Bool   // the standbys are being told that the move is off
-	// lastStop stands in for sites.Facts.Stop while the log's format lacks it. The journal lock guards it.
-	lastStop sites.Stop
 
 	mu      sync.Mutex // taken after the journal lock
 	reports map[uint64]report
