@@ -1,7 +1,7 @@
 """Runs a shop on three nodes through an upgrade and random faults, and checks that every order is handled once.
 
 Django views write orders through the outbox. A checkout with steps calls Go children, sleeps, and gets a signal over
-HTTP. Every process starts on version 0.11, and is upgraded under load. Then nodes, relays and workers are killed, and
+HTTP. Every process starts on version 0.12, and is upgraded under load. Then nodes, relays and workers are killed, and
 disks turn slow, with one faulty node at a time. The load continues until every kind of fault has occurred.
 
 .ci/application builds the programs and runs this script. It needs Linux.

@@ -72,7 +72,7 @@ func newCommand() *cobra.Command {
 	}
 	flags := c.Flags()
 	flags.StringVar(&o.candidate, "candidate", "", "`COMMIT` to measure (default: the checkout)")
-	flags.StringVar(&o.previous, "previous", versions.PreviousRelease, "`COMMIT` to compare with, 0.11 or later; empty for none")
+	flags.StringVar(&o.previous, "previous", versions.PreviousRelease, "`COMMIT` to compare with, 0.12 or later; empty for none")
 	flags.StringVar(&o.rows, "rows", "", "run only the rows whose name, FEATURE/INTERFACE/SIZE, matches this `REGEXP`, and their plain paths")
 	flags.BoolVar(&o.list, "list", false, "print the names of the rows instead of running them")
 	flags.IntVar(&o.rounds, "rounds", 1, "number of rounds, in which the versions alternate")

@@ -45,7 +45,7 @@ func main() {
 	}
 	flags := c.Flags()
 	flags.StringVar(&o.candidate, "candidate", "", "`COMMIT` to judge (default: the checkout)")
-	flags.StringVar(&o.previous, "previous", versions.PreviousRelease, "`COMMIT` of the release to compare with, 0.11 or later")
+	flags.StringVar(&o.previous, "previous", versions.PreviousRelease, "`COMMIT` of the release to compare with, 0.12 or later")
 	flags.StringVar(&o.cells, "cells", "", "run only the cells whose name, EVENT/WORKER/PATH, matches this `REGEXP`")
 	flags.BoolVar(&o.list, "list", false, "print the names of the cells instead of running them")
 	flags.BoolVar(&o.mix, "mix", false, "run each version's workers with the other's broker; neither may be worse than the previous release")

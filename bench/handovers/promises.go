@@ -56,6 +56,4 @@ type difference struct {
 }
 
 // namedDifferences lists the differences that the changelog names. Add none that it does not name.
-var namedDifferences = []difference{
-	{"dc2aa4ee", regexp.MustCompile(`^poison/`), "only the losses of attempts that ran alone make a job dead"},
-}
+var namedDifferences []difference

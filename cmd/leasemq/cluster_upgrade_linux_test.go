@@ -29,8 +29,8 @@ import (
 
 // The last release is the only one that must work together with this one.
 const (
-	lastVersion = "0.11.0"
-	lastCommit  = "dc2aa4ee"
+	lastVersion = "0.12.0"
+	lastCommit  = "26970368"
 )
 
 // buildLastRelease returns the path of its binary.

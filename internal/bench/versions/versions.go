@@ -13,7 +13,7 @@ import (
 )
 
 // PreviousRelease is the commit of the last release.
-const PreviousRelease = "dc2aa4ee"
+const PreviousRelease = "26970368"
 
 // fromCheckout lists the packages that a test program may import although the commit lacks them.
 var fromCheckout = []string{"internal/bench/events", "internal/bench/meter"}

@@ -6,7 +6,7 @@ kind: ConfigMap
 metadata:
   {{- include "leasemq.metadata" (list . "-nodes" "rollback") | nindent 2 }}
 data:
-  # A revision that runs brokers reads this key. Those of 0.11 take "stopped" for unknown, and fail if no broker answers.
+  # A revision that runs brokers reads this key.
   nodes: {{ ternary "stopped" .Values.nodes (not (empty .Values.stopped)) | quote }}
   # A stopped revision starts nothing, and reads this key.
   volumes: {{ quote .Values.nodes }}
