@@ -46,11 +46,9 @@ func (m *model) keyTaken(topic string, first protocol.SendResult, tag string, at
 
 // noteJob notes the tag and the start deadline that a topic remembers with the unique key of a new message.
 func (t *modelTopic) noteJob(x *codec.Message, at protocol.SendResult) {
-	if t.uniqueUntil == protocol.UniqueUntilWindow {
-		return
-	}
 	job := &t.queues[at.Queue][at.Offset]
-	if job.keyTag = x.Tag; len(x.Properties) > 0 && x.Properties[0].Name == codec.PropertyStartWithin {
+	job.keyTag = x.Tag
+	if t.uniqueUntil != protocol.UniqueUntilWindow && len(x.Properties) > 0 && x.Properties[0].Name == codec.PropertyStartWithin {
 		job.keyWithinMs = modelWithinMs
 	}
 }

@@ -210,6 +210,7 @@ func vectors() []vector {
 		stateVector("OTHER_SITES", &OtherSites{
 			StoppedAtMs: 1, StoppedBy: []byte("10.0.0.2"), Earlier: []SiteAddress{{true, []byte("main:7651"), []byte("mq")}},
 		}),
+		stateVector("TASK_GROUPS", &TaskGroups{Topic: 1, TagHash: 0x0102030405060708, Groups: []uint32{2, 3}}),
 		stateVector("UNIQUE_RULE", &UniqueRule{Topic: 1, Removed: true, Until: 2, ForMs: 3, Tag: []byte("mail")}),
 		stateVector("ATTEMPTS", &Attempts{
 			End: AttemptFailed, Print: 0x0102030405060708, Session: 0x1112131415161718, Consumer: []byte("host-3"), Error: []byte("no route"),
@@ -324,6 +325,7 @@ func vectors() []vector {
 		}),
 		stateVector("STEPS_END", &StepsEnd{Jobs: []JobPlace{{1, 2, 3}}, Children: []ChildPlace{{4, 5, 6}}}),
 		stateVector("row KEY_RECORD", &KeyRecordRow{Number: 1, Position: 2, Size: 3, Pinned: true}),
+		stateVector("row KEY_TAG", &KeyTagRow{TagHash: 0x0102030405060708, SentMs: 9}),
 		stateVector("row KEY_CLASS", &KeyClassRow{Topic: 1, Class: 2}),
 		stateVector("row TAKEN_KEY", &TakenKeyRow{
 			Holder: KeyHolderRow{1, [2]uint64{2, 3}, 4, StoredPlace{5, 6, 7, 8}}, TagHash: 9, Deadline: StartDeadline{FromMs: 10, WithinMs: 11, Calendar: true},

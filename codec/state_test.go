@@ -64,7 +64,7 @@ func stateRecords() []stateRecord {
 		new(StateRow), new(EpochRow), new(TopicRow), new(CopyRow), new(GroupRow), new(GroupRules), new(Keep), new(TopicRules), new(TopicRulesRow), new(GroupRulesRow), new(SessionRow), new(SubscriptionRow),
 		new(KeyHolds), new(LeaseKeys), new(Step), new(StepsEnd), new(StepJobRow), new(StepRow), new(StepChildRow), new(FormerTopicRow),
 		new(Site), new(OtherSites),
-		new(UniqueRule), new(KeyClassRow), new(TakenKeyRow), new(KeyRecordRow), new(StepsExpire), new(FlaggedStepRow), new(FinishedJobRow), new(FinishedStepRow),
+		new(UniqueRule), new(TaskGroups), new(KeyTagRow), new(KeyClassRow), new(TakenKeyRow), new(KeyRecordRow), new(StepsExpire), new(FlaggedStepRow), new(FinishedJobRow), new(FinishedStepRow),
 		new(TracedAttempts), new(TracedHistory), new(PastAttemptsRow), new(RetriedRow), new(CheckpointSumsRow),
 		new(TooLate), new(Result), new(ResultsRow),
 		new(CursorRow), new(MessageRow), new(MemoryRow), new(UnseenRow), new(SettledRow), new(EndingsRow), new(PopMarkRow),

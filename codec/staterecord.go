@@ -81,6 +81,8 @@ func NewStateRecord(t Type) StateRecord {
 		return new(Forget)
 	case TypeUniqueRule:
 		return new(UniqueRule)
+	case TypeTaskGroups:
+		return new(TaskGroups)
 	case TypeAnswered:
 		return new(Answered)
 	case TypeGrant:

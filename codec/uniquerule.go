@@ -1,6 +1,6 @@
 package codec
 
-// This file holds the record and the rows of format version 14 that concern unique keys.
+// This file holds the record and the rows that concern unique keys.
 
 // TypeUniqueRule sets or removes the rule for the unique keys of one tag.
 const TypeUniqueRule Type = 125
@@ -12,6 +12,8 @@ const (
 	RowKeyClass RowKind = 126
 	// RowTakenKey is a TakenKeyRow.
 	RowTakenKey RowKind = 127
+	// RowKeyTag is a KeyTagRow.
+	RowKeyTag RowKind = 150
 )
 
 // UniqueRule says how long the messages of a topic that have a tag hold their unique keys. With an empty tag, it only
@@ -80,5 +82,24 @@ func (r *TakenKeyRow) Decode(b []byte) error {
 	f := fields{b: b}
 	r.Holder = KeyHolderRow{f.u32(), [2]uint64{f.u64(), f.u64()}, f.u64(), f.storedPlace()}
 	r.TagHash, r.Deadline = f.u64(), StartDeadline{FromMs: f.i64(), WithinMs: f.i64(), Calendar: f.bool()}
+	return f.end()
+}
+
+// KeyTagRow describes the send of the key in the row before it, which is a UniqueKeyRow, a KeyHolderRow or a TakenKeyRow. The key
+// of a message without a tag has none.
+type KeyTagRow struct {
+	TagHash uint64
+	SentMs  int64
+}
+
+// Append adds the row to dst.
+func (r *KeyTagRow) Append(dst []byte) []byte {
+	return le.AppendUint64(le.AppendUint64(dst, r.TagHash), uint64(r.SentMs))
+}
+
+// Decode reads a row. It fails if the row has the wrong length.
+func (r *KeyTagRow) Decode(b []byte) error {
+	f := fields{b: b}
+	*r = KeyTagRow{f.u64(), f.i64()}
 	return f.end()
 }

@@ -28,7 +28,7 @@ func (st *State) Hash() Hash {
 		h[5] ^= xxhash.Sum64(s.row())
 	}
 	h[0] ^= st.Schedules.hash()
-	h[1] ^= st.Sources.hash()
+	h[1] ^= st.Sources.hash() ^ st.TaskGroups.hash()
 	h[2] ^= st.Steps.StateHash()
 	h[5] ^= uint64(st.Format()) ^ st.Backup.AtMs<<8
 	h[6], h[7] = st.Users.Hash(), st.Assigned.Hash()

@@ -82,6 +82,7 @@ func PlaceOfDelayed(p *codec.DelayedPlace) dedup.Place {
 // applyRecall applies a RECALL record.
 func (st *State) applyRecall(r *codec.Recall) {
 	st.Delayed.ApplyRecall(r)
+	st.Stored.EndExtension(r.Number)
 	if r.UniqueKey != [2]uint64{} {
 		st.Stored.FreeKey(r.Topic, r.UniqueKey)
 	}
@@ -160,9 +161,9 @@ func (st *State) sent(topicSlot uint32, s *Sending, tagHash uint64, at dedup.Pla
 			if s.IsKeyGenerated && st.Format() >= generatedKeysFormat {
 				forMs = max(forMs, x.UniqueKeyMs)
 			}
-			st.Stored.TakeKey(x.ID, s.Key, at, dedup.Window{Ms: int64(forMs), Classed: true}, wallMs)
-		} else if s.TakesKey || x.freesKeysEarly() { // the record proves that CheckKey found the key free
-			st.Stored.TakeKey(x.ID, s.Key, at, dedup.Window{Ms: int64(x.UniqueKeyMs)}, wallMs)
+			st.Stored.TakeKey(x.ID, s.Key, at, dedup.Window{Ms: int64(forMs), Classed: true, TagHash: tagHash}, wallMs)
+		} else if s.TakesKey || tagHash != 0 || x.freesKeysEarly() { // the record proves that CheckKey found the key free
+			st.Stored.TakeKey(x.ID, s.Key, at, dedup.Window{Ms: int64(x.UniqueKeyMs), TagHash: tagHash}, wallMs)
 		} else {
 			st.Stored.ApplyKey(x.ID, s.Key, at, int64(x.UniqueKeyMs), wallMs)
 		}

@@ -24,15 +24,15 @@ func (n Now) Misses(d codec.StartDeadline, readyMs int64) bool {
 	return d.MissedAt(n.DelayMs+max(readyMs-n.LeaseMs, 0), n.AheadMs)
 }
 
-// IsOpen reports whether a message is ready, blocked, leased or retrying in every group whose filter accepts its tag.
-// Without such a group, a message is open while its topic stores it. tagHash is the codec.TagHash of its tag.
+// IsOpen reports whether a message is ready, blocked, leased or retrying in the groups that count for its tag (see covers).
+// tagHash is the codec.TagHash of that tag.
 // IsOpen ignores the message's start deadline; StandsFor does not.
 func (st *State) IsOpen(m MessageName, tagHash uint64) bool {
 	return st.StandsFor(m, dedup.Job{TagHash: tagHash}, tagHash, Now{})
 }
 
-// StandsFor reports whether the message m, which job describes, is leased or can still start in every group that would
-// receive a new message with the given tag.
+// StandsFor reports whether the message m, which job describes, is leased or can still start in the groups that count
+// for a new message with the given tag.
 func (st *State) StandsFor(m MessageName, job dedup.Job, tagHash uint64, now Now) bool {
 	return st.covers(m, job, tagHash, protocol.UniqueUntilEnded, now)
 }
@@ -57,7 +57,7 @@ func (st *State) CheckKey(topicSlot uint32, key dedup.KeyHash, tagHash uint64, s
 	if !st.Stored.Find(topic.ID, key, &e) {
 		return KeyNew, first
 	}
-	// The rule is that of the first message. Its tag is unknown only if it was sent before any rule freed keys early.
+	// The rule is that of the first message. Its tag is unknown only if it comes from a snapshot before format 16.
 	rule := st.Topics.UniqueRuleOf(topic, cmp.Or(e.Job.TagHash, tagHash))
 	inWindow, first := stampMs < e.Holder.ExpiresMs, dedup.Place{Queue: e.Holder.Queue, Offset: e.Holder.Offset, ID: e.Sent.ID}
 	e.Job.Number = e.Holder.Number
@@ -131,12 +131,28 @@ func (st *State) delayedCovers(topic uint32, first dedup.Place, job dedup.Job, t
 // covers reports whether the message m, which job describes, still has to be started or ended (as until selects) in
 // every group that would receive a message with newTag. Without such a group, it reports whether a new group would
 // start m.
+//
+// If some of those groups have last declared the job's task, only they count. The job has then ended only when it has in all of
+// them, so that none runs two jobs at once. It has still started with the first, so that none misses a later change.
 func (st *State) covers(m MessageName, job dedup.Job, newTag uint64, until protocol.UniqueUntil, now Now) bool {
 	queueSlot, ok := st.Topics.QueueSlot(m.Topic, m.Queue)
 	if !ok || m.Offset >= st.Topics.Queue(queueSlot).Next {
 		return false
 	}
 	hasGroup := false
+	for _, group := range st.TaskGroups.Of(m.Topic, cmp.Or(job.TagHash, newTag)) {
+		sub, ok := st.Leases.Find(group, m.Topic)
+		if !ok || !st.Leases.Accepts(sub.Slot, newTag) {
+			continue
+		}
+		hasGroup = true
+		if awaits := st.awaits(sub.Slot, m, job, until, now); awaits == (until == protocol.UniqueUntilEnded) {
+			return awaits
+		}
+	}
+	if hasGroup {
+		return until != protocol.UniqueUntilEnded
+	}
 	for _, sub := range st.Leases.SubsOf(m.Topic) {
 		if !st.Leases.Accepts(sub, newTag) {
 			continue

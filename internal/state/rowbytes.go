@@ -22,7 +22,7 @@ var (
 func (st *State) RowBytes() int64 {
 	t := st.Topics
 	return countersBytes + int64(t.slab.Len())*topicRowBytes + int64(t.queues.Len())*queueBytes + int64(t.copies.Len())*copyRowBytes +
-		int64(t.numUniqueRules)*uniqueRuleBytes + st.otherSitesRowBytes() +
+		int64(t.numUniqueRules)*uniqueRuleBytes + st.otherSitesRowBytes() + st.TaskGroups.rowBytes() +
 		int64(st.Schedules.Len())*scheduleRowBytes + st.Steps.RowBytes() + st.former.rowBytes() + st.Sources.rowBytes() + st.Shards().rowBytes() +
 		st.Sessions.RowBytes() + st.Leases.RowBytes() + st.Stored.RowBytes() + st.Delayed.RowBytes() + st.Users.RowBytes() + st.Assigned.RowBytes()
 }

@@ -37,6 +37,7 @@ type View struct {
 	sources   *Sources
 
 	otherSites *codec.OtherSites
+	taskGroups *TaskGroups
 }
 
 // Freeze returns a view of the state, which is valid until Thaw. It copies only page tables; a page is copied when the
@@ -49,7 +50,7 @@ func (st *State) Freeze() *View {
 	}
 	v.format.Version, v.clocks, v.users = st.Format(), st.Clocks, st.Users.Rules()
 	v.assigned, v.backup, v.site, v.otherSites = st.Assigned.Freeze(), st.Backup, st.site, st.otherSites
-	v.shards, v.sources = st.Shards(), st.Sources.copy()
+	v.shards, v.sources, v.taskGroups = st.Shards(), st.Sources.copy(), st.TaskGroups.copy()
 	v.schedules, v.steps, v.former = st.Schedules.Copy(), st.Steps.Freeze(), st.former.copy()
 	return v
 }
@@ -118,6 +119,9 @@ func (v *View) Rows(emit Emit) error {
 		return err
 	}
 	if err := v.sources.rows(emit); err != nil {
+		return err
+	}
+	if err := v.taskGroups.rows(emit); err != nil {
 		return err
 	}
 	if err := v.former.rows(emit); err != nil {
@@ -255,6 +259,12 @@ func (l *Loader) loadRow(kind codec.RowKind, b []byte) error {
 			return err
 		}
 		return l.st.setSources(&r)
+	case codec.RowTaskGroups:
+		var r codec.TaskGroups
+		if err := r.Decode(b); err != nil {
+			return err
+		}
+		return l.st.setTaskGroups(&r)
 	case codec.RowSessionOwner:
 		var r codec.SessionOwner
 		if err := r.Decode(b); err != nil {
@@ -281,7 +291,7 @@ func (l *Loader) loadRow(kind codec.RowKind, b []byte) error {
 	case codec.RowUsers, codec.RowUser:
 		return l.st.Users.Load(kind, b)
 	case codec.RowProducer, codec.RowSequences, codec.RowUniqueKey, codec.RowSingleSend, codec.RowUniqueJob,
-		codec.RowJobDeadline, codec.RowKeyHolder, codec.RowKeyRecord, codec.RowKeyClass, codec.RowTakenKey:
+		codec.RowJobDeadline, codec.RowKeyHolder, codec.RowKeyRecord, codec.RowKeyClass, codec.RowTakenKey, codec.RowKeyTag:
 		return l.st.Stored.Load(kind, b)
 	case codec.RowDelay, codec.RowPending, codec.RowDelayedSegment, codec.RowLate, codec.RowFireMark, codec.RowDelayedTopic:
 		return l.st.Delayed.Load(kind, b)

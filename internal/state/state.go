@@ -53,6 +53,8 @@ type State struct {
 	Schedules Schedules
 	Sources   Sources
 
+	TaskGroups TaskGroups
+
 	// former only affects the demand of groups. Hash omits it, because snapshots before format 11 lack it.
 	former formerTopics
 
@@ -91,6 +93,7 @@ func New(segmentBytes uint64, onViolation func(string)) *State {
 	st.Stored.OnViolation = onViolation
 	st.LimitKeptKeys(maxKeptKeys)
 	st.Stored.KeepTaken(st.outlastsWindow)
+	st.Stored.ExtendKeys(st.Topics.windowMsOfTag)
 	st.Delayed.OnViolation = onViolation
 	st.Users.OnViolation = onViolation
 	st.Assigned.OnViolation = onViolation
@@ -178,6 +181,8 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 		return st.applyTopicRules(h, r)
 	case *codec.UniqueRule:
 		st.Topics.applyUniqueRule(r)
+	case *codec.TaskGroups:
+		return st.setTaskGroups(r)
 	case *codec.Group:
 		st.applyGroup(h, r)
 	case *codec.GroupRules:
@@ -333,6 +338,7 @@ func (st *State) applyTopic(h *codec.Header, r *codec.Topic) {
 		st.Delayed.DropTopic(r.ID)
 		st.Schedules.dropTopic(r.ID)
 		st.Sources.drop(0, r.ID)
+		st.TaskGroups.dropTopic(r.ID)
 		for _, sub := range st.Leases.SubsOf(r.ID) {
 			st.former.add(st.Leases.At(sub).Group, string(r.Name))
 		}
@@ -366,6 +372,7 @@ func (st *State) applyGroup(h *codec.Header, r *codec.Group) {
 		st.former.forget(r.ID, func(string) bool { return true })
 		st.Leases.DropKeyRules(r.ID)
 		st.Sources.drop(r.ID, 0)
+		st.TaskGroups.dropGroup(r.ID)
 	}
 }
 

@@ -9,8 +9,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// A message holds its unique key by the rule of its tag, or else by that of its topic. The key's window is fixed when
-// the message is sent. All other parts of the rule are looked up when the key is sent again.
+// A message holds its unique key by the rule of its tag, or else by that of its topic. The key gets its window when the
+// message is sent, and only a rule of its tag can extend that. All other parts of the rule are looked up when the key is sent again.
 
 // uniqueRules holds the rules of tags, by topic id and codec.TagHash. The entry of the empty tag is no rule: it has the
 // last time that was stated for the topic itself, which tells a stated day from the default of started and ended.
@@ -95,6 +95,15 @@ func (t *Topics) UniqueRuleOf(x *Topic, tagHash uint64) protocol.UniqueRule {
 		r.ForMs = 0
 	}
 	return r
+}
+
+// windowMsOfTag returns the time of a tag's own rule, or 0 if it has no such rule or that has no time limit.
+func (t *Topics) windowMsOfTag(id uint32, tagHash uint64) int64 {
+	r, ok := t.uniqueRules[id][tagHash]
+	if ok && r.ForMs == 0 {
+		r = t.UniqueRuleOf(t.At(t.SlotOf(id)), tagHash)
+	}
+	return int64(r.ForMs)
 }
 
 // freesKeysEarly reports whether the start or the end of a job frees any unique key of the topic.

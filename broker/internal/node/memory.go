@@ -31,7 +31,7 @@ const (
 	// minMemoryBytes is the memory that a broker needs for its buffers while it takes in or delivers a large backlog.
 	minMemoryBytes = 256 << 20
 	// uniqueKeyBytes is the memory of a unique key.
-	uniqueKeyBytes = 80
+	uniqueKeyBytes = 96
 	// The cache for scattered records takes up to 1/readCacheShare of the memory, and at most maxReadCacheBytes.
 	readCacheShare, maxReadCacheBytes = 16, 64 << 20
 )

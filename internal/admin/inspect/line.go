@@ -365,6 +365,9 @@ func (d *describer) others(l *Line, rec codec.StateRecord) {
 		}
 	case *codec.TopicRules:
 		d.topicRules(l, &t, r)
+	case *codec.TaskGroups:
+		l.Topic = d.names.topic(r.Topic)
+		fmt.Fprintf(&t, "tag hash %016x: the groups with the ids %v run the task", r.TagHash, r.Groups)
 	case *codec.UniqueRule:
 		l.Topic = d.names.topic(r.Topic)
 		if rule := (protocol.UniqueRule{Until: protocol.UniqueUntil(r.Until), ForMs: r.ForMs}); r.Removed {

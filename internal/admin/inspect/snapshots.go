@@ -33,6 +33,8 @@ func newRows() map[codec.RowKind]row {
 		codec.RowKeyHolder:       new(codec.KeyHolderRow),
 		codec.RowKeyRecord:       new(codec.KeyRecordRow),
 		codec.RowUniqueRule:      new(codec.UniqueRule),
+		codec.RowTaskGroups:      new(codec.TaskGroups),
+		codec.RowKeyTag:          new(codec.KeyTagRow),
 		codec.RowKeyClass:        new(codec.KeyClassRow),
 		codec.RowTakenKey:        new(codec.TakenKeyRow),
 		codec.RowSchedule:        new(codec.ScheduleRow),

@@ -211,7 +211,7 @@ func (t *Table) auditKeys() error {
 			inHeap++
 		}
 	}
-	if listed != t.keys.Len() || live != t.liveKeys || uint32(listed) != t.index.count || inHeap != len(t.expiry) ||
+	if listed != t.keys.Len() || listed != t.tags.Len() || live != t.liveKeys || uint32(listed) != t.index.count || inHeap != len(t.expiry) ||
 		len(t.byTopic)+dropped != t.topics.Len() {
 		return fmt.Errorf("counters differ: keys %d/%d, live %d/%d, indexed %d, heap %d/%d, topics %d + dropped %d of %d",
 			listed, t.keys.Len(), live, t.liveKeys, t.index.count, len(t.expiry), inHeap, len(t.byTopic), dropped,

@@ -20,6 +20,8 @@ type Window struct {
 	Ms int64
 	// Classed keeps the key apart from those with much longer or shorter windows. It needs format version 14.
 	Classed bool
+	// TagHash is that of the message, whose rule can extend the time (extend.go).
+	TagHash uint64
 }
 
 func (w Window) class() uint8 {
@@ -65,7 +67,7 @@ func (t *Table) loadClass(row []byte) error {
 // keyRows emits the rows of a topic's keys, and a row before each class other than 0.
 func (v *View) keyRows(x *topicKeys, emit func(kind codec.RowKind, row []byte) error) error {
 	var buffer []byte
-	for _, k := range x.all(v.keys) {
+	for i, k := range x.all(v.keys) {
 		if k.prev == 0 && k.class != 0 {
 			row := codec.KeyClassRow{Topic: x.id, Class: k.class}
 			if err := emit(codec.RowKeyClass, row.Append(nil)); err != nil {
@@ -77,6 +79,9 @@ func (v *View) keyRows(x *topicKeys, emit func(kind codec.RowKind, row []byte) e
 		}}
 		buffer = row.Append(buffer[:0])
 		if err := emit(codec.RowUniqueKey, buffer); err != nil {
+			return err
+		}
+		if err := v.tagRow(i, buffer, emit); err != nil {
 			return err
 		}
 	}

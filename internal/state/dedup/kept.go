@@ -33,6 +33,7 @@ type keptKeys struct {
 	count, limit int
 	isNeeded     func(topic uint32, m Holder, isCrowded bool) bool
 	outlasts     func(topic uint32, m Holder, tagHash uint64) bool
+	windowMs     func(topic uint32, tagHash uint64) int64
 	taken        int    // keys of existing topics that are marked as taken (taken.go)
 	pinned       int    // keys that must be kept, whether they have expired or not (replace.go)
 	lost         uint64 // keys that were needed, but exceeded the limit
@@ -47,7 +48,8 @@ type Holder struct {
 	Queue  uint16
 	Offset uint64
 	Number uint64 // the message's delay number while it is delayed, if that is known, and otherwise 0
-	// ExpiresMs is the time stamp at which the key expires. It is math.MinInt64 once the key is kept.
+	// ExpiresMs is the time stamp at which the key expires. It is math.MinInt64 once the key is kept, unless a rule
+	// extends it.
 	ExpiresMs int64
 }
 
@@ -68,8 +70,7 @@ func (t *Table) HolderOf(topic uint32, h KeyHash) (id codec.MessageID, m Holder,
 	if i == 0 {
 		return id, m, false
 	}
-	k := t.keys.At(i)
-	return k.place().ID, k.holder(t.jobs), true
+	return t.keys.At(i).place().ID, t.extendedHolder(i), true
 }
 
 // FollowDelayed replaces ApplyJob for a delayed message whose moves only HolderOf should see.
@@ -85,7 +86,12 @@ func (t *Table) follow(i uint32, number uint64, queue uint16, offset uint64) {
 }
 
 // expireKey keeps or frees key i, which has expired.
-func (t *Table) expireKey(i uint32) {
+func (t *Table) expireKey(i uint32, wallMs int64) {
+	if wallMs < t.extendedUntilMs(i) {
+		t.kept.sinceSweep++
+		t.keepKey(i, true)
+		return
+	}
 	k := t.keys.At(i)
 	topic, m := t.topics.At(k.topic), k.holder(t.jobs)
 	if t.kept.limit == 0 || !t.kept.isNeeded(topic.id, m, false) {
@@ -93,7 +99,7 @@ func (t *Table) expireKey(i uint32) {
 		return
 	}
 	t.kept.sinceSweep++
-	if t.kept.outlasts != nil && t.kept.outlasts(topic.id, m, t.jobAt(i).TagHash) {
+	if t.kept.outlasts != nil && t.kept.outlasts(topic.id, m, t.taggedJobAt(i).TagHash) {
 		t.keepKey(i, true)
 		return
 	}
@@ -153,9 +159,13 @@ func (t *Table) sweepKept(wallMs int64) {
 		}
 		k := t.keys.At(i)
 		t.kept.next = k.next
-		if topic := t.topics.At(k.topic); !topic.dropped && t.kept.isNeeded(topic.id, k.holder(t.jobs), false) {
+		switch topic := t.topics.At(k.topic); {
+		case !topic.dropped && wallMs < t.extendedUntilMs(i):
+			t.markTaken(i) // the rule may have come after the expiry
 			needed++
-		} else {
+		case !topic.dropped && t.kept.isNeeded(topic.id, k.holder(t.jobs), false):
+			needed++
+		default:
 			t.removeKey(i)
 		}
 	}
@@ -183,8 +193,12 @@ func (v *View) holderRows(emit func(kind codec.RowKind, row []byte) error) error
 		return emitKey(topic, k)
 	})
 	for i := v.kept; i != 0 && err == nil; i = v.keys.At(i).next {
-		if topic := v.topics.At(v.keys.At(i).topic); !topic.dropped {
-			err = emitKey(topic.id, v.keys.At(i))
+		k := v.keys.At(i)
+		if topic := v.topics.At(k.topic); !topic.dropped {
+			err = emitKey(topic.id, k)
+			if err == nil && !k.isTaken { // the tag of a taken key follows its TakenKeyRow
+				err = v.tagRow(i, buffer, emit)
+			}
 		}
 	}
 	return err
@@ -195,6 +209,7 @@ func (t *Table) loadHolder(row []byte) error {
 	if err := r.Decode(row); err != nil {
 		return fmt.Errorf("dedup: row of a key's holder: %w", err)
 	}
+	t.loadedKey = 0
 	switch i := t.lookUpKey(r.Topic, r.Hash); {
 	case t.delayed[r.Number] != 0, i != 0 && (t.keys.At(i).job != 0 || t.keys.At(i).isKept()):
 		return fmt.Errorf("dedup: the holder of key %016x%016x of topic %d appears twice", r.Hash[1], r.Hash[0], r.Topic)

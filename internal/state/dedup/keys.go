@@ -151,7 +151,7 @@ func (t *Table) ApplyKey(topic uint32, h KeyHash, at Place, windowMs int64, wall
 	t.applyKey(topic, h, at, Window{Ms: windowMs}, wallMs, false)
 }
 
-// TakeKey is ApplyKey for a key that another message may still hold.
+// TakeKey is ApplyKey for a key that another message may still hold, or whose message has a tag.
 func (t *Table) TakeKey(topic uint32, h KeyHash, at Place, w Window, wallMs int64) {
 	t.applyKey(topic, h, at, w, wallMs, true)
 }
@@ -184,10 +184,13 @@ func (t *Table) applyKey(topic uint32, h KeyHash, at Place, w Window, wallMs int
 		expiresMs = math.MaxInt64
 	}
 	epoch, position := at.ID.Parts()
-	t.addKey(tag, key{
+	i = t.addKey(tag, key{
 		hash: h, topic: slot, expiresMs: expiresMs, queue: at.Queue, offset: at.Offset, epoch: epoch, position: position,
 		class: w.class(),
 	})
+	if w.TagHash != 0 {
+		*t.tags.Mut(i) = keyTag{TagHash: w.TagHash, SentMs: wallMs}
+	}
 }
 
 // FreeKey applies a record that frees a key before it expires, because its message was recalled before any delivery.
@@ -210,6 +213,7 @@ func (t *Table) addTopic(id uint32) uint32 {
 // addKey adds k to the index under tag, and to the end of its topic's list. It returns the key's index.
 func (t *Table) addKey(tag uint32, k key) uint32 {
 	i := t.keys.Alloc()
+	t.tags.Alloc()
 	*t.keys.Mut(i) = k
 	t.index.add(i, tag)
 	t.liveKeys++
@@ -240,6 +244,7 @@ func (t *Table) removeKey(i uint32) {
 	}
 	t.index.remove(i)
 	t.keys.Free(i)
+	t.tags.Free(i)
 }
 
 // unlistKey removes key i from its topic's list, and updates the expiry heap.
@@ -281,7 +286,7 @@ func (t *Table) evictKeys(wallMs int64) {
 		if t.evictions++; t.evictions%prefetchKeys == 0 {
 			t.prefetchChains(oldest)
 		}
-		t.expireKey(oldest)
+		t.expireKey(oldest, wallMs)
 	}
 }
 

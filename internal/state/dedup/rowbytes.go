@@ -12,7 +12,7 @@ var (
 	singleRowBytes    = max(codec.RowBytes(&codec.SingleSendRow{}), producerRowBytes)
 	sequencesRowBytes = codec.RowBytes(&codec.SequencesRow{})
 	sequenceBytes     = (codec.RowBytes(&codec.SequencesRow{Known: math.MaxUint16}) - sequencesRowBytes) / perChunk
-	keyRowBytes       = max(codec.RowBytes(&codec.UniqueKeyRow{}), codec.RowBytes(&codec.KeyHolderRow{}))
+	keyRowBytes       = max(codec.RowBytes(&codec.UniqueKeyRow{}), codec.RowBytes(&codec.KeyHolderRow{})) + codec.RowBytes(&keyTag{})
 	takenRowBytes     = codec.RowBytes(&codec.TakenKeyRow{})
 	classRowBytes     = codec.RowBytes(&codec.KeyClassRow{})
 	jobRowBytes       = codec.RowBytes(&codec.UniqueJobRow{}) + codec.RowBytes(&codec.JobDeadlineRow{}) + codec.RowBytes(&codec.KeyRecordRow{})

@@ -19,6 +19,8 @@ import (
 //   - The jobs of keys.
 //   - The holders of keys, their records, and the taken keys.
 //
+// The row of a key's tag directly follows that of the key.
+//
 // Snapshots of format version 1 have no rows for single messages. They store such a message as a chunk.
 
 // View is a frozen copy of a Table. One goroutine may read it without the journal lock while the table changes.
@@ -27,6 +29,7 @@ type View struct {
 	chunks    *slab.Slab[chunk]
 	topics    *slab.Slab[topicKeys]
 	keys      *slab.Slab[key]
+	tags      *slab.Slab[keyTag]
 	singles   *slab.Slab[single]
 	jobs      *slab.Slab[storedJob]
 	queue     uint32 // first chunk of the eviction queue
@@ -40,7 +43,7 @@ func (t *Table) Freeze() *View {
 	return &View{
 		producers: t.producers.Freeze(), chunks: t.chunks.Freeze(), topics: t.topics.Freeze(), keys: t.keys.Freeze(),
 		singles: t.singles.Freeze(), jobs: t.jobs.Freeze(), queue: t.queue.head, idle: t.idle.head, sent: t.sent.head,
-		kept: t.kept.head,
+		kept: t.kept.head, tags: t.tags.Freeze(),
 	}
 }
 
@@ -50,6 +53,7 @@ func (t *Table) Thaw() {
 	t.chunks.Thaw()
 	t.topics.Thaw()
 	t.keys.Thaw()
+	t.tags.Thaw()
 	t.singles.Thaw()
 	t.jobs.Thaw()
 }
@@ -147,6 +151,9 @@ func (t *Table) Load(kind codec.RowKind, row []byte) error {
 	if kind == codec.RowKeyClass && t.loading <= codec.RowUniqueKey {
 		t.loading = codec.RowUniqueKey
 		return t.loadClass(row)
+	}
+	if kind == codec.RowKeyTag {
+		return t.loadTag(row)
 	}
 	if kind < t.loading {
 		return fmt.Errorf("dedup: a row of kind %d must not follow one of kind %d", kind, t.loading)
@@ -268,7 +275,8 @@ func (t *Table) addLoadedKey(topic uint32, h KeyHash, at codec.StoredPlace, expi
 	if t.loadingClass.Topic == topic {
 		k.class = t.loadingClass.Class
 	}
-	return t.addKey(t.index.tag(slot, h), k)
+	t.loadedKey = t.addKey(t.index.tag(slot, h), k)
+	return t.loadedKey
 }
 
 // Loaded completes the loading of a snapshot. It returns an error if the row of a producer contradicts its chunks.

@@ -32,7 +32,7 @@
 // A message may carry a unique key (keys.go), which is identified by its topic and its SipHash-128. The key expires at
 // the time stamp of its record plus its window (classes.go). Before that, only FreeKey, ForgetKey, TakeKey
 // and DropTopic remove it. An expired key can be kept for searches (kept.go), for replacements (replace.go), and because its
-// job still holds it (taken.go).
+// job still holds it (taken.go) or the rule of its tag has a longer time (extend.go).
 //
 // # Costs and locking
 //
@@ -41,7 +41,7 @@
 // such steps. ForgetAnswered evicts at most one producer's window, which is about 4,096 chunks. A sweep checks at most
 // 128 kept keys.
 //
-// A chunk takes 392 bytes, which is 25 bytes per sequence if it is full. A key takes 80 bytes. A producer takes 61
+// A chunk takes 392 bytes, which is 25 bytes per sequence if it is full. A key takes 96 bytes. A producer takes 61
 // bytes without chunks, and 110 bytes with chunks.
 //
 // The package has no locks. The caller must hold the journal lock for every use of a Table. Another goroutine may read
@@ -132,6 +132,7 @@ type Table struct {
 	// The following fields track unique keys.
 	topics   *slab.Slab[topicKeys]
 	keys     *slab.Slab[key]
+	tags     *slab.Slab[keyTag] // allocated and freed together with keys, so both have the same indexes
 	jobs     *slab.Slab[storedJob]
 	liveKeys int // number of keys, excluding kept ones and those of dropped topics
 	kept     keptKeys
@@ -149,6 +150,7 @@ type Table struct {
 
 	loading      codec.RowKind     // kind of the latest snapshot row, or 0 if no snapshot is being loaded
 	loadingClass codec.KeyClassRow // the latest such row
+	loadedKey    uint32            // the key of the latest row, or 0 if the table has skipped it
 
 	// OnViolation, if not nil, is called when the precondition of a record does not hold. The record is ignored and
 	// counted in Violations.
@@ -168,6 +170,7 @@ func New() *Table {
 		byID:        map[uint64]uint32{},
 		topics:      slab.New[topicKeys](),
 		keys:        slab.New[key](),
+		tags:        slab.New[keyTag](),
 		jobs:        slab.New[storedJob](),
 		delayed:     map[uint64]uint32{},
 		index:       newIndex(2),

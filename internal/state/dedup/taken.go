@@ -35,7 +35,7 @@ func (t *Table) Find(topic uint32, h KeyHash, e *Entry) bool {
 		return false
 	}
 	k := t.keys.At(i)
-	*e = Entry{Sent: k.place(), Holder: k.holder(t.jobs), Job: t.jobAt(i), Counts: !k.isKept() || k.isTaken}
+	*e = Entry{Sent: k.place(), Holder: t.extendedHolder(i), Job: t.taggedJobAt(i), Counts: !k.isKept() || k.isTaken}
 	return true
 }
 
@@ -58,8 +58,12 @@ func (t *Table) MaybeLiveKeys(from uint32, limit int, wallMs int64) (keys []Topi
 			continue
 		}
 		k := t.keys.At(i)
-		topic, tagHash, holder := t.topics.At(k.topic), t.jobAt(i).TagHash, k.holder(t.jobs)
-		if !topic.dropped && (wallMs < k.expiresMs || t.kept.outlasts(topic.id, holder, tagHash)) {
+		topic := t.topics.At(k.topic)
+		if topic.dropped {
+			continue
+		}
+		tagHash, holder := t.taggedJobAt(i).TagHash, t.extendedHolder(i)
+		if wallMs < holder.ExpiresMs || t.kept.outlasts(topic.id, holder, tagHash) {
 			keys = append(keys, TopicKey{topic.id, k.hash, tagHash, holder})
 		}
 	}
@@ -98,6 +102,9 @@ func (v *View) takenRows(emit func(kind codec.RowKind, row []byte) error) error 
 		if err := emit(codec.RowTakenKey, buffer); err != nil {
 			return err
 		}
+		if err := v.tagRow(i, buffer, emit); err != nil {
+			return err
+		}
 	}
 	return nil
 }
@@ -117,6 +124,7 @@ func (t *Table) loadTaken(row []byte) error {
 	if i == 0 || !t.keys.At(i).isKept() || t.keys.At(i).holder(t.jobs).Number != m.Number {
 		return fmt.Errorf("dedup: taken key %016x%016x of topic %d does not match its holder", m.Hash[1], m.Hash[0], m.Topic)
 	}
+	t.loadedKey = i
 	t.markTaken(i)
 	job := storedJob{Job: Job{TagHash: r.TagHash, Number: m.Number, Deadline: r.Deadline}}
 	if record := t.RecordOf(m.Number); record.Size != 0 {

@@ -127,7 +127,7 @@ func (j *Journal) SnapshotPath(position uint64) string { return j.snaps.store.Pa
 var optionalRowsSince = [256]uint32{
 	codec.RowShortened: 5, codec.RowEndings: 7, codec.RowJobDeadline: 9, codec.RowPastAttempts: 9, codec.RowRetried: 9,
 	codec.RowFormerTopic: 11, codec.RowFinishedJob: 12, codec.RowFinishedStep: 12, codec.RowKeyHolder: 12,
-	codec.RowKeyRecord: 13, codec.RowTakenKey: 14, codec.RowCheckpointSums: 15,
+	codec.RowKeyRecord: 13, codec.RowTakenKey: 14, codec.RowCheckpointSums: 15, codec.RowKeyTag: 16,
 }
 
 // filterRows wraps emit to drop the optional rows that the given format version does not have.
