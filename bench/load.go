@@ -112,12 +112,14 @@ func (l *load) run(ctx context.Context, producers, consumers []*client.Client) e
 		taking.Go(func() { takers[i].consume(working) })
 		taking.Go(func() { takers[i].pauses(working) })
 	}
-	send := l.send
-	if l.awaitAnswers {
-		send = l.sendAndWait
-	}
 	for i, c := range producers {
-		sending.Go(func() { send(working, i, c.Producer(l.producerOptions())) })
+		sending.Go(func() {
+			if p := c.Producer(l.producerOptions()); l.awaitAnswers {
+				l.sendAndWait(working, i, p)
+			} else {
+				l.send(working, i, p.NewSendGroup())
+			}
+		})
 	}
 	sending.Wait()
 	l.sending.End(time.Now())
@@ -153,15 +155,14 @@ func sleepAtLeastOneTick(ctx context.Context, d time.Duration) error {
 	return rig.Sleep(ctx, max(d, sendTick))
 }
 
-// sendingProducer is the part of client.Producer that a load uses.
-type sendingProducer interface {
-	Send(context.Context, *client.Message) (client.SendResult, error)
+// sendGroup is a *client.SendGroup, except in tests.
+type sendGroup interface {
 	SendAsync(context.Context, *client.Message, func(client.SendResult, error)) error
-	Flush(context.Context) error
+	Wait(context.Context) error
 }
 
 // send sends this producer's share of the messages, which is every Producers-th one, each at its due time.
-func (l *load) send(ctx context.Context, producer int, p sendingProducer) {
+func (l *load) send(ctx context.Context, producer int, sends sendGroup) {
 	body := make([]byte, l.Size)
 	copy(body[loadHead:], l.filler)
 	record, topics := l.sending.Recorder(), l.topics()
@@ -174,7 +175,7 @@ func (l *load) send(ctx context.Context, producer int, p sendingProducer) {
 		}
 		seal(body, start.Sub(l.began), uint64(number))
 		message := client.Message{Topic: topics[number%len(topics)], Body: body}
-		if err := p.SendAsync(ctx, &message, l.answered(record, due, start)); err != nil {
+		if err := sends.SendAsync(ctx, &message, l.answered(record, due, start)); err != nil {
 			if ctx.Err() == nil {
 				record.Fail(1)
 				l.fail(fmt.Errorf("bench: send: %w", err))
@@ -182,11 +183,11 @@ func (l *load) send(ctx context.Context, producer int, p sendingProducer) {
 			return
 		}
 	}
-	_ = p.Flush(ctx) // the callbacks have recorded the failures
+	_ = sends.Wait(ctx) // the callbacks have recorded the failures
 }
 
 // sendAndWait is like send, but waits for each answer. A message that is overdue by then is sent at once.
-func (l *load) sendAndWait(ctx context.Context, producer int, p sendingProducer) {
+func (l *load) sendAndWait(ctx context.Context, producer int, p *client.Producer) {
 	message := client.Message{Body: make([]byte, l.Size)}
 	copy(message.Body[loadHead:], l.filler)
 	record, topics := l.sending.Recorder(), l.topics()

@@ -38,13 +38,12 @@ func TestABodyProvesItself(t *testing.T) {
 
 // instantProducer answers at once, and notes the latency that a handler would see. One send blocks for a while first.
 type instantProducer struct {
-	sendingProducer
 	load      *load
 	stall     time.Duration
 	latencies []time.Duration
 }
 
-func (p *instantProducer) Flush(context.Context) error { return nil }
+func (p *instantProducer) Wait(context.Context) error { return nil }
 
 func (p *instantProducer) SendAsync(_ context.Context, m *client.Message, done func(client.SendResult, error)) error {
 	start, number, _ := p.load.open(m.Body)

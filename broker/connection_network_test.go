@@ -100,13 +100,13 @@ func TestManyAtOnce(t *testing.T) {
 	var all sync.WaitGroup
 	for p := range producers {
 		all.Go(func() {
-			producer := s.dial(ctx).Producer(client.ProducerOptions{})
+			sends := s.dial(ctx).Producer(client.ProducerOptions{}).NewSendGroup()
 			for i := range each {
 				m := &client.Message{Topic: "jobs", Body: fmt.Appendf(nil, "%d/%d", p, i)}
 				if i%3 == 0 {
 					m.Key = fmt.Sprint(i)
 				}
-				if err := producer.SendAsync(ctx, m, func(_ client.SendResult, err error) {
+				if err := sends.SendAsync(ctx, m, func(_ client.SendResult, err error) {
 					if err != nil {
 						t.Errorf("send: %v", err)
 					}
@@ -114,7 +114,7 @@ func TestManyAtOnce(t *testing.T) {
 					t.Errorf("send: %v", err)
 				}
 			}
-			if err := producer.Flush(ctx); err != nil {
+			if err := sends.Wait(ctx); err != nil {
 				t.Errorf("flush: %v", err)
 			}
 		})
@@ -245,13 +245,13 @@ func TestConsumersOverTheNetwork(t *testing.T) {
 			}
 		})
 	}
-	producer := admin.Producer(client.ProducerOptions{})
+	sends := admin.Producer(client.ProducerOptions{}).NewSendGroup()
 	for i := range n {
-		if err := producer.SendAsync(ctx, &client.Message{Topic: "jobs", Body: fmt.Append(nil, i)}, nil); err != nil {
+		if err := sends.SendAsync(ctx, &client.Message{Topic: "jobs", Body: fmt.Append(nil, i)}, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := producer.Flush(ctx); err != nil {
+	if err := sends.Wait(ctx); err != nil {
 		t.Fatal(err)
 	}
 	select {

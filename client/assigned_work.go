@@ -28,8 +28,6 @@ type turn struct {
 	began        time.Time
 	lastProgress atomic.Pointer[progressMark]
 
-	numEarlierSendFailures uint64
-
 	// Guarded by queueRun.mu.
 	outcome    outcome
 	cancelled  bool
@@ -37,8 +35,6 @@ type turn struct {
 	skipped    bool   // the message was cancelled
 	generation uint64 // queueRun.generation when the broker last delivered the message
 }
-
-func (t *turn) sendFailuresBefore() uint64 { return t.numEarlierSendFailures }
 
 // progress returns when the handler started or last reported progress, and its note.
 func (t *turn) progress() (at time.Time, note string) {
@@ -185,7 +181,7 @@ func (q *queueRun) handle(t *turn) {
 		t.ctx.endCall()
 		q.finish(t, &o[0])
 	}()
-	t.ctx.call, t.numEarlierSendFailures = t, numSendFailures.Load()
+	t.ctx.call = t
 	err = q.r.call(&t.ctx, &t.d)
 	returned = true
 }

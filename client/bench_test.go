@@ -311,6 +311,7 @@ func BenchmarkSendEncoded(b *testing.B) {
 func BenchmarkSendAsync(b *testing.B) {
 	overEach(b, func(b *testing.B, c *Client) {
 		p, began := c.Producer(ProducerOptions{}), cpuTime()
+		sends := p.NewSendGroup()
 		m := &Message{Topic: "t", Body: make([]byte, 1024)}
 		done := func(_ SendResult, err error) {
 			if err != nil {
@@ -318,11 +319,11 @@ func BenchmarkSendAsync(b *testing.B) {
 			}
 		}
 		for b.Loop() {
-			if err := p.SendAsync(b.Context(), m, done); err != nil {
+			if err := sends.SendAsync(b.Context(), m, done); err != nil {
 				b.Fatal(err)
 			}
 		}
-		if err := p.Flush(b.Context()); err != nil {
+		if err := sends.Wait(b.Context()); err != nil {
 			b.Fatal(err)
 		}
 		report(b, 1, began)

@@ -191,7 +191,7 @@ func (c *Client) Logger() *slog.Logger { return c.link.opts.Logger }
 // with ErrOutcomeUnknown.
 //
 // Close returns and logs an error if any of those messages is not confirmed. The error includes earlier failures of
-// SendAsync that neither a callback nor Producer.Flush has reported.
+// SendAsync that neither a callback nor SendGroup.Wait has reported.
 //
 // Close does not unregister the session of a running Consumer, because handlers may still be working. It cancels them, and
 // their outcomes are not reported. If the Consumer has a will, one goroutine keeps the will in place, and the

@@ -118,7 +118,6 @@ func runOffline(ctx context.Context, h BatchHandler, deliveries []*Delivery, max
 	}
 	in := handlerInput{deliveries, slices.Clone(deliveries)}
 	ctx = context.WithValue(context.WithValue(ctx, deliveriesKey{}, in.deliveries), batchKey{}, in.batch)
-	ctx = context.WithValue(ctx, sendFailuresKey{}, numSendFailures.Load())
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var returned clienthook.Report

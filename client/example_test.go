@@ -85,9 +85,9 @@ func ExampleProducer_Send() {
 	// Output: true <nil>
 }
 
-// Messages that are sent without waiting for each answer share requests, and so are far faster. Flush waits for all of
-// them.
-func ExampleProducer_SendAsync() {
+// Messages that are sent without waiting for each answer share requests, and so are far faster. A send group waits for
+// their results.
+func ExampleSendGroup() {
 	addr, stop := startBroker() // "127.0.0.1:7650"
 	defer stop()
 	ctx := context.Background()
@@ -97,11 +97,11 @@ func ExampleProducer_SendAsync() {
 	}
 	defer c.Close()
 
-	p := c.Producer(client.ProducerOptions{Create: true})
+	sends := c.Producer(client.ProducerOptions{Create: true}).NewSendGroup()
 	stored := 0 // callbacks are called one at a time
 	for i := range 1000 {
 		m := &client.Message{Topic: "clicks", Body: fmt.Append(nil, "click ", i)}
-		err := p.SendAsync(ctx, m, func(r client.SendResult, err error) {
+		err := sends.SendAsync(ctx, m, func(r client.SendResult, err error) {
 			if err != nil {
 				log.Print("not stored: ", err)
 				return
@@ -112,7 +112,7 @@ func ExampleProducer_SendAsync() {
 			log.Fatal(err) // it was not taken: the callback is not called
 		}
 	}
-	if err := p.Flush(ctx); err != nil {
+	if err := sends.Wait(ctx); err != nil {
 		log.Fatal(err)
 	}
 	fmt.Println(stored, "stored")

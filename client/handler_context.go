@@ -29,12 +29,7 @@ var endedUnused = &cancelState{cause: context.Canceled}
 // handlerCall is a running call of a handler.
 type handlerCall interface {
 	deliveries() []*Delivery
-	// sendFailuresBefore returns the value of numSendFailures at the start of the call.
-	sendFailuresBefore() uint64
 }
-
-// sendFailuresKey is the key under which a running handler's context has handlerCall.sendFailuresBefore.
-type sendFailuresKey struct{}
 
 // deliveriesKey is the key under which a handler's context has the []*Delivery of its call, for OutcomesOf.
 type deliveriesKey struct{}
@@ -115,7 +110,7 @@ func (c *workContext) Err() error {
 // Value uses the underlying context, which is how context.Cause and derived contexts find it.
 func (c *workContext) Value(key any) any {
 	switch key.(type) {
-	case deliveriesKey, batchKey, sendFailuresKey:
+	case deliveriesKey, batchKey:
 		return c.valueOfCall(key)
 	}
 	return c.make().Value(key)
@@ -128,11 +123,8 @@ func (c *workContext) valueOfCall(key any) any {
 	if c.call == nil {
 		return nil
 	}
-	switch key.(type) {
-	case deliveriesKey:
+	if key == (deliveriesKey{}) {
 		return c.call.deliveries()
-	case sendFailuresKey:
-		return c.call.sendFailuresBefore()
 	}
 	if w, ok := c.call.(*work); ok {
 		return w.batch

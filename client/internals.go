@@ -50,6 +50,7 @@ func (c clientInternals) Call(ctx context.Context, op protocol.Opcode, illegal e
 
 // Abort closes the client without sending the messages that SendAsync has queued.
 func (c clientInternals) Abort() {
+	c.Owner.link.asyncSends.isAborted.Store(true)
 	c.Owner.link.close()
 	c.Owner.Close()
 }
@@ -121,7 +122,14 @@ func (p producerInternals) SendInKeyOrder(ctx context.Context, topic string, mes
 	return p.Owner.sendInKeyOrder(ctx, topic, messages)
 }
 
-func (p producerInternals) ReportUnsent(topic string, err error) { p.Owner.reportUnsent(topic, err) }
+// SendObserved is like SendAsync without a callback, except that observe sees the result. If group is not nil, the
+// message is sent through it.
+func (p producerInternals) SendObserved(ctx context.Context, group *SendGroup, m *Message, observe func(SendResult, error)) error {
+	if group != nil {
+		return group.sendAsync(ctx, m, asyncEntry{done: observe})
+	}
+	return p.Owner.sendAsync(ctx, m, asyncEntry{done: observe})
+}
 
 // CompressOnlySmallBodies applies producerInternals.CompressOnlySmallBodies to the producer of each shard.
 func (p shardedInternals) CompressOnlySmallBodies() {

@@ -51,6 +51,7 @@ func randomLosses(t *testing.T, b *fakeBroker, rnd *rand.Rand) {
 	s, err := c.Register(t.Context(), "g", RegisterOptions{})
 	ok(t, err)
 	producer := c.Producer(ProducerOptions{MaxPending: 30_000})
+	sends := producer.NewSendGroup()
 	var all sync.WaitGroup
 	var unknown, done, handed atomic.Int32
 	allow := func(err error, allowed ...error) {
@@ -74,7 +75,7 @@ func randomLosses(t *testing.T, b *fakeBroker, rnd *rand.Rand) {
 		all.Go(func() {
 			for range 300 {
 				handed.Add(1)
-				ok(t, producer.SendAsync(t.Context(), &Message{Topic: "t", Body: body(200)}, func(_ SendResult, err error) {
+				ok(t, sends.SendAsync(t.Context(), &Message{Topic: "t", Body: body(200)}, func(_ SendResult, err error) {
 					done.Add(1)
 					if err != nil {
 						t.Error(err)
@@ -103,7 +104,7 @@ func randomLosses(t *testing.T, b *fakeBroker, rnd *rand.Rand) {
 		})
 	}
 	all.Wait()
-	ok(t, producer.Flush(t.Context()))
+	ok(t, sends.Wait(t.Context()))
 	if done.Load() != handed.Load() {
 		t.Errorf("%d callbacks for %d messages", done.Load(), handed.Load())
 	}
@@ -135,7 +136,7 @@ func randomLosses(t *testing.T, b *fakeBroker, rnd *rand.Rand) {
 	close(stop)
 	<-stopped
 	synctest.Wait()
-	if producer.async.pending != 0 || producer.async.live.first != nil || len(producer.async.waiters) != 0 {
+	if producer.async.pending != 0 || producer.async.unanswered != 0 || len(producer.async.waiters) != 0 {
 		t.Errorf("%d bytes pending", producer.async.pending)
 	}
 }
@@ -249,12 +250,13 @@ func sendsOverRandomLosses(t *testing.T, b *fakeBroker, rnd *rand.Rand) (repeate
 		}
 	})
 	producer := c.Producer(ProducerOptions{MaxPending: 60_000})
+	sends := producer.NewSendGroup()
 	var all sync.WaitGroup
 	for lane := range lanes {
 		all.Go(func() {
 			for i := range perLane {
 				m := &Message{Topic: "t", Queue: new(lane), Key: fmt.Sprint(lane, ":", i), Body: body(500)}
-				ok(t, producer.SendAsync(t.Context(), m, func(_ SendResult, err error) {
+				ok(t, sends.SendAsync(t.Context(), m, func(_ SendResult, err error) {
 					if err != nil {
 						t.Error(err)
 					}
@@ -282,7 +284,7 @@ func sendsOverRandomLosses(t *testing.T, b *fakeBroker, rnd *rand.Rand) (repeate
 		})
 	}
 	all.Wait()
-	ok(t, producer.Flush(t.Context()))
+	ok(t, sends.Wait(t.Context()))
 	close(stop)
 	t.Logf("%d losses, %d messages came again", served(), log.repeated)
 	next, once := [lanes]int{}, map[string]bool{}

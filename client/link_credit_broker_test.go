@@ -98,12 +98,12 @@ func TestThrottledSends(t *testing.T) {
 				shop, root := h.shopWithLimits(x.limit)
 				defer root.Close()
 				defer shop.Close()
-				p := shop.Producer(client.ProducerOptions{Compression: client.CompressNone})
+				sends := shop.Producer(client.ProducerOptions{Compression: client.CompressNone}).NewSendGroup()
 				began := time.Now()
 				var stored atomic.Int64
 				padding := strings.Repeat("x", x.bytes)
 				for i := range x.sends {
-					err := p.SendAsync(t.Context(), &client.Message{Topic: "jobs", Body: fmt.Appendf(nil, "%d %s", i, padding)}, func(_ client.SendResult, err error) {
+					err := sends.SendAsync(t.Context(), &client.Message{Topic: "jobs", Body: fmt.Appendf(nil, "%d %s", i, padding)}, func(_ client.SendResult, err error) {
 						if err != nil {
 							t.Errorf("message %d: %v", i, err)
 						}
@@ -113,7 +113,7 @@ func TestThrottledSends(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				if err := p.Flush(t.Context()); err != nil {
+				if err := sends.Wait(t.Context()); err != nil {
 					t.Fatal(err)
 				}
 				if took := time.Since(began); stored.Load() != int64(x.sends) || took < x.took*9/10 || took > x.took*3/2 {

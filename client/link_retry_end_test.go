@@ -22,10 +22,11 @@ func TestRetriesEnd(t *testing.T) {
 			b.hello.CreditBytes = 700
 			c, p := b.client(Options{})
 			producer := c.Producer(ProducerOptions{RetryFor: x.option})
+			sends := producer.NewSendGroup()
 			began := time.Now()
 			wait := sending(producer, t.Context(), &Message{Topic: "t", Body: body(400)})
 			var o outcomes
-			async1(t, producer, "t", "fits not", 400, &o)
+			async1(t, sends, "t", "fits not", 400, &o)
 			p.expect(protocol.OpSend, nil)
 			p.quiet()
 			b.set(func() { b.refuse = errors.New("down") })
@@ -40,8 +41,8 @@ func TestRetriesEnd(t *testing.T) {
 			if got := o.all(); len(got) != 0 {
 				t.Errorf("callbacks %v", got)
 			}
-			if producer.Flush(t.Context()) == nil {
-				t.Error("Flush has succeeded")
+			if sends.Wait(t.Context()) == nil {
+				t.Error("Wait has succeeded")
 			}
 			if took := time.Since(lost); took < x.unsent || took > x.unsent+minExpireInterval {
 				t.Errorf("RetryFor %v: what was never sent waited for %v", x.option, took)
@@ -60,7 +61,7 @@ func TestRetriesEnd(t *testing.T) {
 func TestManyRetriesEnd(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		c, p := b.client(Options{})
-		producer := c.Producer(ProducerOptions{RetryFor: 10 * time.Second})
+		sends := c.Producer(ProducerOptions{RetryFor: 10 * time.Second}).NewSendGroup()
 		var o outcomes
 		var want []string
 		lasted := make([]time.Duration, 50)
@@ -69,7 +70,7 @@ func TestManyRetriesEnd(t *testing.T) {
 			name := fmt.Sprint(i)
 			want = append(want, name+" failed")
 			told := o.of(name)
-			ok(t, producer.SendAsync(t.Context(), &Message{Topic: "t", Queue: new(i)}, func(r SendResult, err error) {
+			ok(t, sends.SendAsync(t.Context(), &Message{Topic: "t", Queue: new(i)}, func(r SendResult, err error) {
 				lasted[i] = time.Since(began)
 				told(r, err)
 			}))
@@ -78,7 +79,7 @@ func TestManyRetriesEnd(t *testing.T) {
 		}
 		b.set(func() { b.refuse = errors.New("down") })
 		p.close()
-		wantErr(t, producer.Flush(t.Context()), ErrOutcomeUnknown)
+		wantErr(t, sends.Wait(t.Context()), ErrOutcomeUnknown)
 		if got := o.all(); !slices.Equal(got, want) {
 			t.Errorf("callbacks %v", got)
 		}
@@ -251,13 +252,14 @@ func TestCloseDuringRetries(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		c, p := b.client(Options{})
 		producer := c.Producer(ProducerOptions{})
+		sends := producer.NewSendGroup()
 		lost := sending(producer, t.Context(), &Message{Topic: "t"})
 		async := make(chan error, 1)
-		ok(t, producer.SendAsync(t.Context(), &Message{Topic: "t"}, func(_ SendResult, err error) { async <- err }))
+		ok(t, sends.SendAsync(t.Context(), &Message{Topic: "t"}, func(_ SendResult, err error) { async <- err }))
 		b.set(func() { b.refuse = errors.New("down") })
 		p.close()
 		never := sending(producer, t.Context(), &Message{Topic: "t"})
-		flush := going(func() error { return producer.Flush(t.Context()) })
+		flush := going(func() error { return sends.Wait(t.Context()) })
 		time.Sleep(time.Minute)
 		clienthook.Of(c).Abort()
 		_, err := lost()

@@ -93,7 +93,7 @@ func nothingLeft(t *testing.T, p *Producer) {
 	p.link.mu.Lock()
 	defer p.link.mu.Unlock()
 	w := &p.window
-	if w.oldest != nil || w.newest != nil || w.reserved != 0 || len(w.waiters) != 0 || p.async.pending != 0 || p.async.live.first != nil {
+	if w.oldest != nil || w.newest != nil || w.reserved != 0 || len(w.waiters) != 0 || p.async.pending != 0 || p.async.unanswered != 0 {
 		t.Errorf("left: window %+v, %d bytes pending", w, p.async.pending)
 	}
 	if !p.link.deferred.empty() || len(p.link.pending) != 0 {
@@ -292,20 +292,21 @@ func TestBrokerGoingDown(t *testing.T) {
 	}
 }
 
-// What is being sent again counts as unanswered: SendAsync waits behind it, and so does Flush.
+// What is being sent again counts as unanswered: SendAsync waits behind it, and so does Wait.
 func TestRetriesArePending(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		c, p := b.client(Options{})
 		producer := c.Producer(ProducerOptions{MaxPending: 1000, Compression: CompressNone})
-		ok(t, producer.SendAsync(t.Context(), &Message{Topic: "t", Body: body(800)}, nil))
+		first, second := producer.NewSendGroup(), producer.NewSendGroup()
+		ok(t, first.SendAsync(t.Context(), &Message{Topic: "t", Body: body(800)}, nil))
 		b.set(func() { b.refuse = errors.New("down") })
 		p.close()
 		began := time.Now()
 		more := going(func() time.Duration {
-			ok(t, producer.SendAsync(t.Context(), &Message{Topic: "t", Body: body(800)}, nil))
+			ok(t, second.SendAsync(t.Context(), &Message{Topic: "t", Body: body(800)}, nil))
 			return time.Since(began)
 		})
-		flush := going(func() time.Duration { ok(t, producer.Flush(t.Context())); return time.Since(began) })
+		flush := going(func() time.Duration { ok(t, first.Wait(t.Context())); return time.Since(began) })
 		time.Sleep(30 * time.Second)
 		b.set(func() { b.refuse = nil })
 		next := b.accept()
@@ -314,7 +315,7 @@ func TestRetriesArePending(t *testing.T) {
 			t.Errorf("waited %v and %v", more, flush)
 		}
 		next.stored(next.expect(protocol.OpSend, nil), 1)
-		ok(t, producer.Flush(t.Context()))
+		ok(t, second.Wait(t.Context()))
 		nothingLeft(t, producer)
 	})
 }

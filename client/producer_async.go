@@ -26,31 +26,24 @@ const _ = uint(protocol.MaxSendEntries - asyncFullBytes/20 - 1)
 //
 //  1. A lane with a gathering batch has at least one request in flight, whose answer will send that batch.
 //  2. pending is the total size of the messages that are accepted and not yet answered.
-//  3. live lists the batches whose callbacks have not all returned, oldest first.
 type async struct {
 	mu         sync.Mutex
 	maxPending int
 	pending    int
 	waiters    line // callers that wait for pending to fall
 	lanes      map[laneKey]*lane
-	live       batchList
-	lastID     uint64
-	flushes    []*asyncFlush
 	finished   []*asyncBatch // answered, callbacks not yet called
 	delivering bool          // a goroutine is calling callbacks
 	spare      []callbacks   // empty slices for reuse
 	unanswered int           // batches that are gathering or in flight
-	unchecked  sendFailures  // since the last Flush
-	unheard    sendFailures  // those among them that had no callback; asyncSends.dropped includes them
-	// lastErr is the latest failure of a message outside a group, and lastErrNumber is its value of numSendFailures.
-	lastErr       error
-	lastErrNumber uint64
 }
 
 // asyncEntry says who gets the result of one message.
 type asyncEntry struct {
-	done      func(SendResult, error) // may be nil
-	isGrouped bool                    // a SendGroup reports its failure, instead of Flush
+	done        func(SendResult, error) // may be nil
+	hasCallback bool                    // done passes the result to the application, and does not only serve a group or a wrapper
+	isCounted   bool                    // it has failed, and is among asyncSends.dropped
+	group       *SendGroup              // may be nil
 }
 
 type callbacks []asyncEntry
@@ -71,19 +64,12 @@ type lane struct {
 
 // asyncBatch is one SEND request that contains messages of SendAsync.
 type asyncBatch struct {
-	lane       *lane
-	call       *call
-	countAt    int
-	callbacks  callbacks
-	size       int // its share of async.pending
-	id         uint64
-	prev, next *asyncBatch
-	err        error // set if it could not be submitted
-}
-
-type asyncFlush struct {
-	upTo uint64 // the id of the newest batch that it waits for
-	done chan struct{}
+	lane      *lane
+	call      *call
+	countAt   int
+	callbacks callbacks
+	size      int   // its share of async.pending
+	err       error // set if it could not be submitted
 }
 
 func (a *async) init(maxPending int) {
@@ -95,18 +81,19 @@ func (a *async) init(maxPending int) {
 }
 
 // SendAsync queues m for sending and returns without waiting for the broker. It calls done once with the result. If
-// done is nil, errors are logged. If SendAsync returns an error, m was not queued and done is not called.
+// done is nil, a failure is logged, and Client.Close returns it. If SendAsync returns an error, m was not queued and done
+// is not called.
 //
 // SendAsync blocks while ProducerOptions.MaxPending bytes or 65,536 messages are unanswered, until there is room or ctx
 // ends. Messages with the same Topic and Queue are sent in the order in which they were queued, even if they have to be
 // retried.
 //
 // Callbacks run one at a time on a goroutine of the producer. A slow callback delays the others, and their results
-// accumulate in memory. A callback may call SendAsync, but not Flush.
+// accumulate in memory. A callback may call SendAsync, but not SendGroup.Wait.
 //
-// To wait for some of a producer's messages, as a handler must, send them through a SendGroup.
+// To wait for the results, as a handler must, send the messages through a SendGroup.
 func (p *Producer) SendAsync(ctx context.Context, m *Message, done func(SendResult, error)) error {
-	return p.sendAsync(ctx, m, asyncEntry{done: done})
+	return p.sendAsync(ctx, m, asyncEntry{done: done, hasCallback: done != nil})
 }
 
 func (p *Producer) sendAsync(ctx context.Context, m *Message, entry asyncEntry) error {
@@ -190,14 +177,12 @@ func (p *Producer) newAsyncBatch(l *lane, size int) *asyncBatch {
 		room += asyncFullBytes
 	}
 	c := p.newSend(room)
-	a.lastID++
-	b := &asyncBatch{lane: l, call: c, id: a.lastID}
+	b := &asyncBatch{lane: l, call: c}
 	if n := len(a.spare); n > 0 {
 		b.callbacks, a.spare = a.spare[n-1], a.spare[:n-1]
 	}
 	c.notify = func(*call) { p.answered(b) }
 	c.frame.b, b.countAt = appendSendHead(c.frame.b, l.key.topic, l.key.queue)
-	a.live.pushBack(b)
 	a.unanswered++
 	if a.unanswered == 1 {
 		p.link.asyncSends.addBusy(p)
@@ -207,7 +192,6 @@ func (p *Producer) newAsyncBatch(l *lane, size int) *asyncBatch {
 
 // drop discards the gathering batch of l, which is empty.
 func (p *Producer) drop(l *lane) {
-	p.async.live.remove(l.gathering)
 	p.link.free(l.gathering.call)
 	l.gathering = nil
 	p.countAnswered()
@@ -280,12 +264,10 @@ func (p *Producer) deliver() {
 	for {
 		a.mu.Lock()
 		for _, b := range batches {
-			a.live.remove(b)
 			if len(a.spare) < maxSpare {
 				a.spare = append(a.spare, b.callbacks)
 			}
 		}
-		a.endFlushes()
 		batches, a.finished = a.finished, batches[:0]
 		if len(batches) == 0 {
 			a.delivering = false
@@ -316,11 +298,11 @@ func (p *Producer) callBack(b *asyncBatch) {
 		if r.Err = err; err == nil {
 			r.set(&c.send, i)
 		}
-		switch {
-		case entry.done != nil:
+		if r.Err != nil {
+			p.reportFailure(entry, b.lane.key.topic, r.Err)
+		}
+		if entry.done != nil {
 			entry.done(r, r.Err)
-		case r.Err != nil:
-			p.logUnsent(b.lane.key.topic, r.Err)
 		}
 	}
 	p.link.free(c)
@@ -328,67 +310,22 @@ func (p *Producer) callBack(b *asyncBatch) {
 	b.call, b.callbacks = nil, b.callbacks[:0]
 }
 
-// reportUnsent reports a failed send as if its callback were nil. It is for wrappers that always pass
-// their own callback. It does not block.
-func (p *Producer) reportUnsent(topic string, err error) {
-	p.logUnsent(topic, err)
-	p.async.mu.Lock()
-	defer p.async.mu.Unlock()
-	if !p.link.asyncSends.closing.Load() { // otherwise noteFailures has counted it
-		p.noteUnheard(err)
+// reportFailure prepares the call of entry.done with err. A failure that has no callback is logged, and remains for Close
+// until the Wait of its group has reported it.
+func (p *Producer) reportFailure(entry asyncEntry, topic string, err error) {
+	if entry.hasCallback {
+		if entry.isCounted {
+			var one sendFailures
+			one.add(err)
+			p.link.asyncSends.forget(one)
+		}
+		return
 	}
-}
-
-func (p *Producer) logUnsent(topic string, err error) {
 	p.reports.put(event{eventKind: eventKind{slog.LevelWarn, "a send without a callback failed", err.Error()},
 		topic: topic})
-}
-
-// Flush sends the queued messages, and waits until all earlier calls of SendAsync have their results and their
-// callbacks have returned. Do not call it from a callback.
-//
-// Flush fails if a message of Producer.SendAsync has failed since the previous Flush, with or without a callback. The error
-// states their number, and wraps the first failure.
-//
-// Flush cannot know whose message that was, so later calls fail too. Only a call with the context of a handler that has
-// started after the failure ignores it. Use a SendGroup if the producer is shared, or if code outside a handler must
-// go on after a failure.
-func (p *Producer) Flush(ctx context.Context) error {
-	a := &p.async
-	a.mu.Lock()
-	p.launchAll()
-	f := &asyncFlush{upTo: a.lastID, done: make(chan struct{})}
-	a.flushes = append(a.flushes, f)
-	a.endFlushes()
-	a.mu.Unlock()
-	select {
-	case <-f.done:
-		return p.takeFailures(ctx)
-	case <-ctx.Done():
+	if entry.group != nil {
+		entry.group.noteUnreported(&p.link.asyncSends, err)
 	}
-	a.mu.Lock()
-	for i := range a.flushes {
-		if a.flushes[i] == f {
-			a.flushes = append(a.flushes[:i], a.flushes[i+1:]...)
-			break
-		}
-	}
-	a.mu.Unlock()
-	return fmt.Errorf("leasemq: flush: %w", ctx.Err())
-}
-
-// endFlushes wakes the Flush calls whose batches have all completed their callbacks.
-func (a *async) endFlushes() {
-	left := a.flushes[:0]
-	for _, f := range a.flushes {
-		if a.live.first != nil && a.live.first.id <= f.upTo {
-			left = append(left, f)
-			continue
-		}
-		close(f.done)
-	}
-	clear(a.flushes[len(left):])
-	a.flushes = left
 }
 
 // reserve waits for a sequence number and size bytes of MaxPending for one message. It releases mu while it waits.
@@ -439,31 +376,4 @@ func (a *async) admit() {
 		a.pending += size
 		a.waiters.letIn()
 	}
-}
-
-// batchList is the list of live batches.
-type batchList struct{ first, last *asyncBatch }
-
-func (l *batchList) pushBack(b *asyncBatch) {
-	b.prev = l.last
-	if l.last == nil {
-		l.first = b
-	} else {
-		l.last.next = b
-	}
-	l.last = b
-}
-
-func (l *batchList) remove(b *asyncBatch) {
-	if b.prev == nil {
-		l.first = b.next
-	} else {
-		b.prev.next = b.next
-	}
-	if b.next == nil {
-		l.last = b.prev
-	} else {
-		b.next.prev = b.prev
-	}
-	b.prev, b.next = nil, nil
 }

@@ -37,7 +37,12 @@ func (o *outcomes) all() []string {
 	return slices.Clone(o.list)
 }
 
-func async1(t *testing.T, p *Producer, topic, name string, n int, o *outcomes) {
+// asyncSender is a *Producer or a *SendGroup.
+type asyncSender interface {
+	SendAsync(context.Context, *Message, func(SendResult, error)) error
+}
+
+func async1(t *testing.T, p asyncSender, topic, name string, n int, o *outcomes) {
 	t.Helper()
 	ok(t, p.SendAsync(t.Context(), &Message{Topic: topic, Key: name, Body: body(n)}, o.of(name)))
 }
@@ -203,36 +208,37 @@ func TestAsyncBackPressureGivenUp(t *testing.T) {
 func TestAsyncCallbackMaySend(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		c, p := b.client(Options{})
-		producer := c.Producer(ProducerOptions{MaxPending: 1000})
+		sends := c.Producer(ProducerOptions{MaxPending: 1000}).NewSendGroup()
 		again := make(chan error, 1)
-		ok(t, producer.SendAsync(t.Context(), &Message{Topic: "t", Body: body(800)}, func(SendResult, error) {
-			again <- producer.SendAsync(t.Context(), &Message{Topic: "t", Body: body(800)}, nil)
+		ok(t, sends.SendAsync(t.Context(), &Message{Topic: "t", Body: body(800)}, func(SendResult, error) {
+			again <- sends.SendAsync(t.Context(), &Message{Topic: "t", Body: body(800)}, nil)
 		}))
 		p.stored(p.expect(protocol.OpSend, nil), 0)
 		ok(t, <-again)
 		p.stored(p.expect(protocol.OpSend, nil), 0)
-		ok(t, producer.Flush(t.Context()))
+		ok(t, sends.Wait(t.Context()))
 	})
 }
 
-func TestFlush(t *testing.T) {
+func TestWaitSendsTheGatheredBatchAndWaitsForAllCallbacks(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		c, p := b.client(Options{})
 		producer := c.Producer(ProducerOptions{})
-		ok(t, producer.Flush(t.Context()))
+		sends := producer.NewSendGroup()
+		ok(t, sends.Wait(t.Context()))
 		var o outcomes
-		async1(t, producer, "t", "a", 10, &o)
-		async1(t, producer, "t", "b", 10, &o)
+		async1(t, sends, "t", "a", 10, &o)
+		async1(t, sends, "t", "b", 10, &o)
 		first, _ := keys(t, p)
-		flush := going(func() error { return producer.Flush(t.Context()) })
+		flush := going(func() error { return sends.Wait(t.Context()) })
 		second, list := keys(t, p) // it does not wait for the answer to the first
 		if !slices.Equal(list, []string{"b"}) {
 			t.Fatalf("got %v", list)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		wantErr(t, producer.Flush(ctx), context.DeadlineExceeded)
+		wantErr(t, sends.Wait(ctx), context.DeadlineExceeded)
 		cancel()
-		async1(t, producer, "u", "later", 10, &o) // it does not wait for what came after it
+		async1(t, producer, "u", "later", 10, &o) // it does not wait for messages outside the group
 		p.expect(protocol.OpSend, nil)
 		p.stored(second, 1)
 		synctest.Wait()
@@ -270,15 +276,16 @@ func TestAsyncRefusesAtOnce(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		c, p := b.client(Options{})
 		producer := c.Producer(ProducerOptions{})
+		sends := producer.NewSendGroup()
 		never := func(SendResult, error) { t.Error("called") }
 		for _, m := range []*Message{{}, {Topic: "a b"}, {Topic: "t", Queue: new(-1)}, {Topic: "t", Delay: MaxDelay + 1},
 			{Topic: "t", Properties: []Property{{}}}, {Topic: "t", Key: string(body(256))}} {
-			if producer.SendAsync(t.Context(), m, never) == nil {
+			if sends.SendAsync(t.Context(), m, never) == nil {
 				t.Errorf("%+v was taken", m)
 			}
 		}
 		p.quiet()
-		ok(t, producer.Flush(t.Context()))
+		ok(t, sends.Wait(t.Context()))
 		if producer.async.pending != 0 {
 			t.Errorf("%d bytes are pending", producer.async.pending)
 		}

@@ -64,6 +64,7 @@ func TestBatchesFitSmallSegments(t *testing.T) {
 	c, _ := h.process()
 	defer c.Close()
 	p := c.Producer(client.ProducerOptions{Create: true, Compression: client.CompressNone})
+	sends := p.NewSendGroup()
 	messages := make([]*client.Message, 2000)
 	for i := range messages {
 		messages[i] = &client.Message{Topic: "jobs", Body: []byte("short")}
@@ -74,7 +75,7 @@ func TestBatchesFitSmallSegments(t *testing.T) {
 	}
 	var first error
 	for _, m := range messages {
-		err := p.SendAsync(t.Context(), m, func(_ client.SendResult, err error) {
+		err := sends.SendAsync(t.Context(), m, func(_ client.SendResult, err error) {
 			if first == nil {
 				first = err
 			}
@@ -83,7 +84,7 @@ func TestBatchesFitSmallSegments(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := errors.Join(p.Flush(t.Context()), first); err != nil {
+	if err := errors.Join(sends.Wait(t.Context()), first); err != nil {
 		t.Error("SendAsync:", err)
 	}
 }

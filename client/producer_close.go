@@ -13,10 +13,6 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// numSendFailures counts the failures of Producer.SendAsync in this process, because a handler can use a producer of any
-// client. It tells whether a failure came before the start of a handler, which two readings of a clock cannot always do.
-var numSendFailures atomic.Uint64
-
 // sendFailures counts the messages of SendAsync that were not confirmed.
 type sendFailures struct {
 	count   int
@@ -42,10 +38,13 @@ func (f *sendFailures) err() error {
 	return fmt.Errorf("leasemq: %d of the messages failed, the first with: %w", f.count, f.first)
 }
 
-// noteFailures counts the failed messages of a batch that has finished. The caller holds async.mu.
+// noteFailures counts the failed messages of a batch that has finished. It also counts those with a callback, because
+// Close does not wait for callbacks. The caller holds async.mu.
 func (p *Producer) noteFailures(b *asyncBatch) {
 	err := b.requestErr()
-	for i, entry := range b.callbacks {
+	sends := &p.link.asyncSends
+	isAborting := sends.isAborted.Load() && !sends.closing.Load()
+	for i := range b.callbacks {
 		if err == nil && b.call.send.Results[i].Status == protocol.OK {
 			continue
 		}
@@ -53,42 +52,11 @@ func (p *Producer) noteFailures(b *asyncBatch) {
 		if err == nil {
 			r.set(&b.call.send, i)
 		}
-		if !entry.isGrouped {
-			p.async.unchecked.add(r.Err)
-			p.async.lastErr, p.async.lastErrNumber = r.Err, numSendFailures.Add(1)
-		}
-		switch sends := &p.link.asyncSends; {
-		case sends.closing.Load():
+		if entry := &b.callbacks[i]; !entry.hasCallback || !isAborting {
+			entry.isCounted = true
 			sends.addDropped(r.Err)
-		case entry.done == nil:
-			p.noteUnheard(r.Err)
 		}
 	}
-}
-
-// noteUnheard counts a failure that only Flush or Close can report. The caller holds async.mu.
-func (p *Producer) noteUnheard(err error) {
-	p.async.unheard.add(err)
-	p.link.asyncSends.addDropped(err)
-}
-
-// takeFailures returns the error of Flush. Close does not report these failures again.
-func (p *Producer) takeFailures(ctx context.Context) error {
-	numBeforeCaller, _ := ctx.Value(sendFailuresKey{}).(uint64) // 0 outside a handler
-	a := &p.async
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	failed := a.unchecked
-	if a.unheard.count > 0 {
-		p.link.asyncSends.forget(a.unheard)
-	}
-	a.unchecked, a.unheard = sendFailures{}, sendFailures{}
-	if failed.count == 0 && a.lastErrNumber > numBeforeCaller {
-		// The failure is not wrapped, or a caller that sends again after it would store its messages without end.
-		return fmt.Errorf("leasemq: Flush fails because an earlier send of this producer has failed, which may be the caller's; "+
-			"send through Producer.NewSendGroup, and call its Wait instead. The send failed with: %v", a.lastErr)
-	}
-	return failed.err()
 }
 
 // asyncSends lets Client.Close finish the messages of SendAsync. It knows only the producers that have unanswered
@@ -96,11 +64,13 @@ func (p *Producer) takeFailures(ctx context.Context) error {
 type asyncSends struct {
 	closing atomic.Bool // SendAsync accepts no more messages
 	logged  atomic.Bool // the dropped messages were logged
+	// isAborted means that the owner has given up the unanswered messages, and learns of each from its callback.
+	isAborted atomic.Bool
 
 	mu      sync.Mutex
 	busy    map[*Producer]struct{}
 	idle    chan struct{} // if not nil, it is closed when no producer is busy
-	dropped sendFailures  // without a callback, or during Close; the process may end before either is reported
+	dropped sendFailures  // those that neither a callback nor SendGroup.Wait has reported before Close began
 }
 
 func (s *asyncSends) addBusy(p *Producer) {
@@ -150,8 +120,12 @@ func (s *asyncSends) finish() (answered <-chan struct{}, giveUpAt time.Time) {
 	return answered, time.Now().Add(longest)
 }
 
-// forget removes failures that a Flush has reported.
+// forget removes failures that a callback or SendGroup.Wait reports. Once Close has begun, they stay, because the
+// process may end before the application has acted on them.
 func (s *asyncSends) forget(reported sendFailures) {
+	if s.closing.Load() {
+		return
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.dropped.count -= reported.count

@@ -69,41 +69,49 @@ func TestCloseSendsWhatIsQueuedOrFails(t *testing.T) {
 	}
 }
 
-func TestFlushKeepsFailingAfterAnotherCallerHasSeenTheFailure(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p := brokertest.Start(t).Producer(client.ProducerOptions{})
-		queueTen(t, p, client.Message{Topic: "missing"}, nil)
-		err := p.Flush(t.Context())
-		if !errors.Is(err, client.ErrTopicNotFound) || !strings.Contains(err.Error(), "10 of") ||
-			!strings.Contains(err.Error(), `"leasemq topic create missing", or set Create`) {
-			t.Errorf("the first check: %v", err)
-		}
-		if err := p.Flush(t.Context()); err == nil || errors.Is(err, client.ErrTopicNotFound) || !strings.Contains(err.Error(), "NewSendGroup") {
-			t.Errorf("the second check: %v", err)
-		}
-	})
-}
-
 func TestCloseReportsEarlierFailuresThatNobodyHasSeen(t *testing.T) {
+	ignore := func(client.SendResult, error) {}
 	for name, x := range map[string]struct {
-		done               func(client.SendResult, error)
-		flushes, wantError bool
+		done                        func(client.SendResult, error)
+		isGrouped, waits, wantError bool
 	}{
-		"unseen":   {wantError: true},
-		"flushed":  {flushes: true},
-		"callback": {done: func(client.SendResult, error) {}},
+		"no callback":           {wantError: true},
+		"callback":              {done: ignore},
+		"group without Wait":    {isGrouped: true, wantError: true},
+		"group with Wait":       {isGrouped: true, waits: true},
+		"group with a callback": {isGrouped: true, done: ignore},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := brokertest.Start(t)
 			p := c.Producer(client.ProducerOptions{})
-			queueTen(t, p, client.Message{Topic: "missing"}, x.done)
-			time.Sleep(time.Second)
-			if x.flushes && p.Flush(t.Context()) == nil {
-				t.Errorf("%s: Flush has succeeded", name)
+			sends, send := p.NewSendGroup(), p.SendAsync
+			if x.isGrouped {
+				send = sends.SendAsync
 			}
-			if err := c.Close(); errors.Is(err, client.ErrTopicNotFound) != x.wantError {
+			for range 10 {
+				mustSucceed(t, send(t.Context(), &client.Message{Topic: "missing"}, x.done))
+			}
+			time.Sleep(time.Second)
+			if x.waits && sends.Wait(t.Context()) == nil {
+				t.Errorf("%s: Wait has succeeded", name)
+			}
+			err := c.Close()
+			if (err != nil) != x.wantError || x.wantError && !strings.Contains(err.Error(), `"leasemq topic create missing", or set Create`) {
 				t.Errorf("%s: Close returns %v", name, err)
 			}
 		})
 	}
+}
+
+func TestCloseReportsTheFailuresWhoseCallbacksHaveYetToRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := brokertest.Start(t)
+		closed := make(chan struct{})
+		defer close(closed)
+		queueTen(t, c.Producer(client.ProducerOptions{}), client.Message{Topic: "missing"}, func(client.SendResult, error) { <-closed })
+		time.Sleep(time.Second)
+		if err := c.Close(); !errors.Is(err, client.ErrTopicNotFound) || !strings.Contains(err.Error(), "for 9 of") {
+			t.Errorf("Close returns %v", err)
+		}
+	})
 }

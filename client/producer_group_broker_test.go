@@ -3,6 +3,7 @@ package client_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -42,7 +43,7 @@ func TestEachSendGroupGetsOnlyItsOwnFailures(t *testing.T) {
 			})
 		}
 		handlers.Wait()
-		if err := errors.Join(p.Flush(t.Context()), c.Close()); err != nil {
+		if err := c.Close(); err != nil {
 			t.Errorf("the failure of a group is reported outside it: %v", err)
 		}
 	})
@@ -77,55 +78,81 @@ func TestASendGroupWaitsOnlyForItsOwnSends(t *testing.T) {
 	})
 }
 
-// flushingHandler sends a message to the topic that its job names. It then calls meanwhile, and reports the result
-// of Flush.
-func flushingHandler(p *client.Producer, meanwhile func(topic string), flushed chan<- error) client.Handler {
-	return func(ctx context.Context, d *client.Delivery) error {
-		body, err := d.Body()
-		if err == nil {
-			err = p.SendAsync(ctx, &client.Message{Topic: string(body)}, nil)
-		}
-		meanwhile(string(body))
-		ctx, cancel := context.WithTimeout(ctx, time.Hour)
-		defer cancel()
-		flushed <- errors.Join(err, p.Flush(ctx))
-		return nil
+// sendTen sends ten messages without callbacks through a group.
+func sendTen(t *testing.T, sends *client.SendGroup, topic string) {
+	t.Helper()
+	for range 10 {
+		mustSucceed(t, sends.SendAsync(t.Context(), &client.Message{Topic: topic}, nil))
 	}
 }
 
-func TestARefusedSendFailsTheFlushOfItsHandlerButNotThatOfALaterOne(t *testing.T) {
-	for _, isAssigned := range []bool{false, true} {
-		inHouse(t, func(t *testing.T, h *house) {
-			c, _ := h.process()
-			defer c.Close()
-			h.send(c, "sent", 1)
-			p, flushed := c.Producer(client.ProducerOptions{}), make(chan error)
-			handler := flushingHandler(p, func(topic string) {
-				if topic == "missing" && !errors.Is(p.Flush(t.Context()), client.ErrTopicNotFound) {
-					t.Error("another caller of Flush has not seen the failure")
-				}
-			}, flushed)
-			ctx, stop := context.WithCancel(t.Context())
-			var running sync.WaitGroup
-			defer running.Wait()
-			defer stop()
-			running.Go(func() {
-				consumer := c.Consumer("g", "jobs", client.ConsumerOptions{Create: true})
-				if isAssigned {
-					consumer.RunAssigned(ctx, handler)
-				} else {
-					consumer.Run(ctx, handler)
-				}
-			})
-			jobs := c.Producer(client.ProducerOptions{Create: true})
-			for _, topic := range []string{"sent", "missing", "sent", "missing", "sent"} {
-				if _, err := jobs.Send(ctx, &client.Message{Topic: "jobs", Body: []byte(topic)}); err != nil {
-					t.Fatal(err)
-				}
-				if err := <-flushed; (err != nil) != (topic == "missing") {
-					t.Errorf("assigned: %t; after a send to %q, Flush returns %v", isAssigned, topic, err)
-				}
+func TestALoopThatSendsUntilWaitSucceedsStoresItsMessagesOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := brokertest.Start(t)
+		sends := c.Producer(client.ProducerOptions{}).NewSendGroup()
+		for round := 1; ; round++ {
+			sendTen(t, sends, "rows")
+			err := sends.Wait(t.Context())
+			if err == nil {
+				break
 			}
-		})
-	}
+			if round > 1 || !errors.Is(err, client.ErrTopicNotFound) || !strings.Contains(err.Error(), "10 of") {
+				t.Fatalf("round %d: %v", round, err)
+			}
+			if again := sends.Wait(t.Context()); !errors.Is(again, client.ErrTopicNotFound) {
+				t.Errorf("before the next send, Wait returns %v", again)
+			}
+			mustSucceed(t, c.CreateTopicWith(t.Context(), "rows", client.TopicOptions{Queues: 1}))
+		}
+		if stored, err := c.Peek(t.Context(), "rows", 0, 0, 100); err != nil || len(stored.Messages) != 10 {
+			t.Errorf("the topic has %+v: %v", stored, err)
+		}
+		mustSucceed(t, c.Close())
+	})
+}
+
+func TestASendGroupKeepsAFailureUntilWaitHasReportedIt(t *testing.T) {
+	inHouse(t, func(t *testing.T, h *house) {
+		c, _ := h.process()
+		defer c.Close()
+		h.send(c, "rows", 1)
+		sends := c.Producer(client.ProducerOptions{}).NewSendGroup()
+		sendTen(t, sends, "missing")
+		time.Sleep(time.Second)
+		h.server.Hold(brokertest.ToBroker, protocol.OpSend)
+		sendTen(t, sends, "rows")
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if err := sends.Wait(ctx); !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("before the answer: %v", err)
+		}
+		h.server.Pass(brokertest.ToBroker, protocol.OpSend)
+		sendTen(t, sends, "rows")
+		if err := sends.Wait(t.Context()); !errors.Is(err, client.ErrTopicNotFound) {
+			t.Errorf("after the answer: %v", err)
+		}
+	})
+}
+
+func TestEveryWaitUnderWayReportsAFailureAlthoughAnotherCallerSendsAgain(t *testing.T) {
+	inHouse(t, func(t *testing.T, h *house) {
+		c, _ := h.process()
+		defer c.Close()
+		h.send(c, "rows", 1)
+		sends := c.Producer(client.ProducerOptions{}).NewSendGroup()
+		h.server.Hold(brokertest.ToBroker, protocol.OpSend)
+		sendTen(t, sends, "missing")
+		var callers sync.WaitGroup
+		for range 8 {
+			callers.Go(func() {
+				if err := sends.Wait(t.Context()); !errors.Is(err, client.ErrTopicNotFound) {
+					t.Errorf("Wait returns %v", err)
+				}
+				sendTen(t, sends, "rows")
+			})
+		}
+		synctest.Wait()
+		h.server.Pass(brokertest.ToBroker, protocol.OpSend)
+		callers.Wait()
+	})
 }

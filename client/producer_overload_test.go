@@ -25,6 +25,7 @@ func TestFailFastRefusesOnlySendsThatHaveTooLittleTime(t *testing.T) {
 			bubble(t, func(t *testing.T, b *fakeBroker) {
 				c, p := b.client(Options{})
 				producer := c.Producer(ProducerOptions{FailFast: true, NotIdempotent: notIdempotent})
+				sends := producer.NewSendGroup()
 				wantSent := func(send func() error) {
 					t.Helper()
 					result := going(send)
@@ -52,7 +53,7 @@ func TestFailFastRefusesOnlySendsThatHaveTooLittleTime(t *testing.T) {
 				wantSent(func() error { return sendWithin(c.Producer(ProducerOptions{}), time.Second) })
 				wantSent(func() error { _, err := producer.Send(t.Context(), &Message{Topic: "t"}); return err })
 				wantSent(func() error {
-					return errors.Join(producer.SendAsync(ctx, &Message{Topic: "t"}, nil), producer.Flush(ctx))
+					return errors.Join(sends.SendAsync(ctx, &Message{Topic: "t"}, nil), sends.Wait(ctx))
 				})
 				p.stored(abandoned, 0)
 				p.quiet()

@@ -105,6 +105,7 @@ func TestWindowOfSendAsync(t *testing.T) {
 	bubble(t, func(t *testing.T, b *fakeBroker) {
 		c, p := b.client(Options{StallTimeout: time.Hour})
 		producer := c.Producer(ProducerOptions{MaxPending: 1 << 30})
+		sends := producer.NewSendGroup()
 		var oldest request
 		taken, newest := 0, uint64(0)
 		served := going(func() error {
@@ -120,22 +121,22 @@ func TestWindowOfSendAsync(t *testing.T) {
 			return nil
 		})
 		m := &Message{Topic: "t", Queue: new(0)}
-		ok(t, producer.SendAsync(t.Context(), m, nil))
+		ok(t, sends.SendAsync(t.Context(), m, nil))
 		*m.Queue = 1
 		for taken = 1; taken < windowMessages; taken++ {
-			ok(t, producer.SendAsync(t.Context(), m, nil))
+			ok(t, sends.SendAsync(t.Context(), m, nil))
 		}
 		ok(t, served())
 		p.quiet()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		wantErr(t, producer.SendAsync(ctx, m, nil), context.DeadlineExceeded)
+		wantErr(t, sends.SendAsync(ctx, m, nil), context.DeadlineExceeded)
 		_, err := producer.Send(ctx, m)
 		wantErr(t, err, context.DeadlineExceeded)
 		notErr(t, err, ErrOutcomeUnknown)
 		// The waiting sends proceed in order once it is answered.
 		waiting := sending(producer, t.Context(), m)
-		behind := going(func() error { return producer.SendAsync(t.Context(), m, nil) })
+		behind := going(func() error { return sends.SendAsync(t.Context(), m, nil) })
 		p.quiet()
 		p.stored(oldest, 0)
 		for n := 0; n < 2; {
@@ -147,7 +148,7 @@ func TestWindowOfSendAsync(t *testing.T) {
 		_, err = waiting()
 		ok(t, err)
 		ok(t, behind())
-		ok(t, producer.Flush(t.Context()))
+		ok(t, sends.Wait(t.Context()))
 		nothingLeft(t, producer)
 	})
 }

@@ -231,7 +231,7 @@ func TestARestartOfAShardKeepsTheOrderAndHoldsUpNoOther(t *testing.T) {
 	withShards(t, func(s *shardTest) {
 		const jobsPerKey, downtime = 100, 10 * time.Second
 		shards := s.dial(threeShards)
-		p := shards.Producer(client.ProducerOptions{Create: true})
+		sends := shards.Producer(client.ProducerOptions{Create: true}).NewSendGroup()
 		var mu sync.Mutex
 		delayed := map[string]int{}
 		var restart sync.WaitGroup
@@ -241,7 +241,7 @@ func TestARestartOfAShardKeepsTheOrderAndHoldsUpNoOther(t *testing.T) {
 			}
 			for _, name := range shards.Names() {
 				began := time.Now()
-				mustSucceed(s.T, p.SendAsync(s.Context(), &client.Message{Topic: "jobs", OrderKey: keyOf(shards, name)}, func(r client.SendResult, err error) {
+				mustSucceed(s.T, sends.SendAsync(s.Context(), &client.Message{Topic: "jobs", OrderKey: keyOf(shards, name)}, func(r client.SendResult, err error) {
 					mu.Lock()
 					defer mu.Unlock()
 					if err != nil || r.Shard != name || r.Offset != uint64(n) {
@@ -255,7 +255,7 @@ func TestARestartOfAShardKeepsTheOrderAndHoldsUpNoOther(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 		}
 		restart.Wait()
-		mustSucceed(s.T, p.Flush(s.Context()))
+		mustSucceed(s.T, sends.Wait(s.Context()))
 		if len(delayed) != 1 || delayed["b"] == 0 {
 			s.Errorf("the delayed messages by shard: %v", delayed)
 		}

@@ -138,7 +138,7 @@ func (p *ShardedProducer) sendPart(ctx context.Context, shard int, topic string,
 // SendAsync is like Producer.SendAsync. Each shard has its own MaxPending, and the callbacks of different shards can
 // run at the same time.
 func (p *ShardedProducer) SendAsync(ctx context.Context, m *Message, done func(SendResult, error)) error {
-	return p.sendAsync(ctx, m, asyncEntry{done: done})
+	return p.sendAsync(ctx, m, asyncEntry{done: done, hasCallback: done != nil})
 }
 
 func (p *ShardedProducer) sendAsync(ctx context.Context, m *Message, entry asyncEntry) error {
@@ -156,21 +156,4 @@ func (p *ShardedProducer) sendAsync(ctx context.Context, m *Message, entry async
 	}
 	p.nameShard(&refused, shard)
 	return refused.Err
-}
-
-// Flush calls Producer.Flush for each shard, and joins the errors.
-func (p *ShardedProducer) Flush(ctx context.Context) error { return p.onEach(ctx, (*Producer).Flush) }
-
-func (p *ShardedProducer) onEach(ctx context.Context, call func(*Producer, context.Context) error) error {
-	errs := make([]error, len(p.producers))
-	var calling sync.WaitGroup
-	for i, producer := range p.producers {
-		calling.Go(func() {
-			if err := call(producer, ctx); err != nil {
-				errs[i] = fmt.Errorf("shard %s: %w", p.shards.names[i], err)
-			}
-		})
-	}
-	calling.Wait()
-	return errors.Join(errs...)
 }

@@ -170,6 +170,7 @@ func (r *oursRunning) emptyOwnCache(ctx context.Context) error {
 type oursProducer struct {
 	client   *client.Client
 	producer *client.Producer
+	paced    *client.SendGroup // the messages that are not sent in batches
 	queue    string
 	way      string
 	batch    int
@@ -191,6 +192,7 @@ func (r *oursRunning) producer(ctx context.Context, queue, way string) (producer
 		client: c, queue: queue, way: way, batch: batchOf(way, postBatch), work: make(chan []*client.Message),
 		producer: c.Producer(client.ProducerOptions{}),
 	}
+	p.paced = p.producer.NewSendGroup()
 	for range postWindow / p.batch {
 		p.senders.Go(p.send)
 	}
@@ -222,7 +224,7 @@ func (p *oursProducer) post(bodies [][]byte) error {
 	if len(bodies) < postBatch/4 { // a paced sender: send at once, and let the client batch
 		for _, b := range bodies {
 			m := &client.Message{Topic: p.queue, Body: b}
-			err := p.producer.SendAsync(context.Background(), m, func(_ client.SendResult, err error) { p.note(err) })
+			err := p.paced.SendAsync(context.Background(), m, func(_ client.SendResult, err error) { p.note(err) })
 			if err != nil {
 				return err
 			}
@@ -251,7 +253,7 @@ func (p *oursProducer) flush() error {
 	if len(p.next) > 0 {
 		p.submit()
 	}
-	err := p.producer.Flush(context.Background())
+	err := p.paced.Wait(context.Background())
 	p.pending.Wait()
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -415,6 +415,17 @@ func TestASendGroupIsTraced(t *testing.T) {
 	})
 }
 
+func TestCloseReportsTheFailureOfAGroupThatNobodyHasWaitedFor(t *testing.T) {
+	onStage(t, func(s *stage) {
+		sends := WrapProducer(s.client.Producer(client.ProducerOptions{}), s.options...).NewSendGroup()
+		s.check(sends.SendAsync(s.Context(), &client.Message{Topic: "missing"}, nil))
+		time.Sleep(time.Second)
+		if err := s.client.Close(); !errors.Is(err, client.ErrTopicNotFound) {
+			t.Errorf("Close returns %v", err)
+		}
+	})
+}
+
 // A send that fails is told by its span and by the metrics; one of SendAsync without a callback by the log, too.
 func TestRefusedSends(t *testing.T) {
 	onStage(t, func(s *stage) {

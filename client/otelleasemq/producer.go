@@ -54,14 +54,7 @@ func (p *Producer) SendBatchInto(ctx context.Context, topic string, messages []*
 
 // SendAsync calls client.Producer.SendAsync within a span, which ends before done is called.
 func (p *Producer) SendAsync(ctx context.Context, m *client.Message, done func(client.SendResult, error)) error {
-	if topic := m.Topic; done == nil {
-		done = func(_ client.SendResult, err error) {
-			if err != nil {
-				clienthook.Of(p.Producer).ReportUnsent(topic, err)
-			}
-		}
-	}
-	return p.sendAsync(ctx, p.Producer, m, done)
+	return p.sendAsync(ctx, nil, m, done)
 }
 
 // SendGroup is a client.SendGroup whose SendAsync works like that of Producer.
@@ -78,20 +71,26 @@ func (g *SendGroup) SendAsync(ctx context.Context, m *client.Message, done func(
 	return g.producer.sendAsync(ctx, g.SendGroup, m, done)
 }
 
-type asyncSender interface {
-	SendAsync(context.Context, *client.Message, func(client.SendResult, error)) error
-}
-
-func (p *Producer) sendAsync(ctx context.Context, to asyncSender, m *client.Message, done func(client.SendResult, error)) error {
+// sendAsync sends m through group, or directly if group is nil.
+func (p *Producer) sendAsync(ctx context.Context, group *client.SendGroup, m *client.Message, done func(client.SendResult, error)) error {
 	ctx, s := p.begin(ctx, m.Topic, m)
 	sent := s.messages[0]
 	s.messages = nil // do not retain the message until the answer arrives
-	err := to.SendAsync(ctx, sent, func(r client.SendResult, err error) {
+	end := func(r client.SendResult, err error) {
 		s.endOne(r, err)
 		if done != nil {
 			done(r, err)
 		}
-	})
+	}
+	var err error
+	switch {
+	case done == nil: // the client must still log a failure, and return it from Close
+		err = clienthook.Of(p.Producer).SendObserved(ctx, group, sent, end)
+	case group != nil:
+		err = group.SendAsync(ctx, sent, end)
+	default:
+		err = p.Producer.SendAsync(ctx, sent, end)
+	}
 	if err != nil {
 		s.endOne(client.SendResult{Err: err}, err)
 	}

@@ -235,6 +235,7 @@ func TestOrderlyRestartsFailNothing(t *testing.T) {
 	defer stopSending()
 	for i := range 4 {
 		p := dial(t, b).Producer(client.ProducerOptions{})
+		sends := p.NewSendGroup()
 		producers.Go(func() {
 			for n := 0; sending.Err() == nil; n++ {
 				m := &client.Message{Topic: "work", Body: fmt.Appendf(nil, "%d-%d", i, n)}
@@ -242,7 +243,7 @@ func TestOrderlyRestartsFailNothing(t *testing.T) {
 					if _, err := p.Send(t.Context(), m); err != nil {
 						t.Errorf("a send failed: %v", err)
 					}
-				} else if err := p.SendAsync(t.Context(), m, func(_ client.SendResult, err error) {
+				} else if err := sends.SendAsync(t.Context(), m, func(_ client.SendResult, err error) {
 					if err != nil {
 						t.Errorf("a message of SendAsync failed: %v", err)
 					}
@@ -252,7 +253,7 @@ func TestOrderlyRestartsFailNothing(t *testing.T) {
 				sent.Add(1)
 				time.Sleep(5 * time.Millisecond)
 			}
-			if err := p.Flush(t.Context()); err != nil {
+			if err := sends.Wait(t.Context()); err != nil {
 				t.Errorf("flush: %v", err)
 			}
 		})

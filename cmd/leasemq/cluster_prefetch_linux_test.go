@@ -145,7 +145,7 @@ func TestPrefetchingKeepsOrderLimitsAndRatesThroughKills(t *testing.T) {
 	c, err := client.Dial(t.Context(), nodes.addrs(), client.Options{DialFor: patience})
 	noError(t, err)
 	defer c.Close()
-	producer := c.Producer(client.ProducerOptions{})
+	sends := c.Producer(client.ProducerOptions{}).NewSendGroup()
 	open := func() (jobs int) {
 		eventually(t, "the backlog", func() error {
 			rows, err := c.Backlog(within(t), client.BacklogFilter{})
@@ -165,14 +165,14 @@ func TestPrefetchingKeepsOrderLimitsAndRatesThroughKills(t *testing.T) {
 				m := client.Message{
 					Topic: g.name, Key: strconv.Itoa(job), OrderKey: strconv.Itoa(job % g.keys), Body: prefetchBody(job),
 				}
-				noError(t, producer.SendAsync(t.Context(), &m, func(_ client.SendResult, err error) {
+				noError(t, sends.SendAsync(t.Context(), &m, func(_ client.SendResult, err error) {
 					if err != nil {
 						t.Error(err)
 					}
 				}))
 			}
 		}
-		noError(t, producer.Flush(within(t)))
+		noError(t, sends.Wait(within(t)))
 		killAt := random.IntN(open() + 1)
 		testwait.Until(t, "the time of the kill", func() bool { return open() <= killAt })
 		if i := round % (len(killWorker) + 1); i < len(killWorker) {

@@ -311,7 +311,7 @@ func (s *sending) send(ctx context.Context, m *client.Message, line int) error {
 	s.mu.Lock()
 	number := s.progress.begin(line)
 	s.mu.Unlock()
-	err := s.target.producer.SendAsync(ctx, m, func(r client.SendResult, err error) { s.answered(number, line, size, r, err) })
+	err := s.target.sends.SendAsync(ctx, m, func(r client.SendResult, err error) { s.answered(number, line, size, r, err) })
 	if err != nil {
 		return s.withLine(line, err)
 	}
@@ -386,7 +386,7 @@ func (s *sending) flush(reading context.Context, patience time.Duration) error {
 	defer giveUp()
 	flushed := make(chan error, 1)
 	go func() {
-		err := s.target.producer.Flush(waiting)
+		err := s.target.sends.Wait(waiting)
 		if !errors.Is(err, context.Canceled) {
 			err = nil // the callbacks have counted the failures
 		}

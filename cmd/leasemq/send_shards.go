@@ -20,17 +20,11 @@ func checkShardsFlag(c *cobra.Command, list string) error {
 	return nil
 }
 
-// asyncProducer is a *client.Producer or a *client.ShardedProducer.
-type asyncProducer interface {
-	SendAsync(context.Context, *client.Message, func(client.SendResult, error)) error
-	Flush(context.Context) error
-}
-
 // sendTarget is the broker or the shards to which the send command sends.
 type sendTarget struct {
-	producer asyncProducer
-	clients  map[string]*client.Client // by shard; a single broker has the name ""
-	advisor  *client.Client            // a connected one, which answers the questions about the topic
+	sends   *client.SendGroup
+	clients map[string]*client.Client // by shard; a single broker has the name ""
+	advisor *client.Client            // a connected one, which answers the questions about the topic
 }
 
 func (a *app) dialSendTarget(ctx context.Context, f *sendFlags) (*sendTarget, error) {
@@ -40,13 +34,13 @@ func (a *app) dialSendTarget(ctx context.Context, f *sendFlags) (*sendTarget, er
 		if err != nil {
 			return nil, err
 		}
-		return &sendTarget{producer: c.Producer(o), clients: map[string]*client.Client{"": c}, advisor: c}, nil
+		return &sendTarget{sends: c.Producer(o).NewSendGroup(), clients: map[string]*client.Client{"": c}, advisor: c}, nil
 	}
 	shards, err := a.dialShards(ctx, "--shards", f.shards)
 	if err != nil {
 		return nil, err
 	}
-	t := &sendTarget{producer: shards.Producer(o), clients: map[string]*client.Client{}}
+	t := &sendTarget{sends: shards.Producer(o).NewSendGroup(), clients: map[string]*client.Client{}}
 	for _, name := range shards.Names() {
 		t.clients[name] = shards.Client(name)
 		if difference := clienthook.Of(t.clients[name]).ListDifference(); difference != "" {

@@ -118,15 +118,16 @@ func (t *trial) checkResults() {
 
 // sendAll sends the jobs one by one, without waiting for each answer.
 func (t *trial) sendAll(replace bool) {
+	sends := t.producer.NewSendGroup()
 	for job := range t.numJobs {
 		m := t.newMessage(job)
 		m.Replace = replace
-		must(t.producer.SendAsync(ctx, m, func(sent client.SendResult, err error) {
+		must(sends.SendAsync(ctx, m, func(sent client.SendResult, err error) {
 			must(err)
 			expect("the job is a duplicate", sent.Duplicate, false)
 		}))
 	}
-	must(t.producer.Flush(ctx))
+	must(sends.Wait(ctx))
 }
 
 func sendInGo(t *trial) {
