@@ -124,8 +124,12 @@ type StatusError struct {
 
 func (e *StatusError) Error() string {
 	text := fmt.Sprintf("leasemq: %s: %s", e.Op, e.Status)
-	if reason := e.Reason.String(); e.Reason != ReasonNone && reason != e.Status.String() {
-		text += " (" + reason + ")"
+	switch e.Reason {
+	case ReasonNone, ReasonNotGrantable, ReasonCreateDenied, ReasonUnknownOpcode: // Message says it in words
+	default:
+		if reason := e.Reason.String(); reason != e.Status.String() {
+			text += " (" + reason + ")"
+		}
 	}
 	if e.Message != "" {
 		text += ": " + e.Message
@@ -133,20 +137,41 @@ func (e *StatusError) Error() string {
 	return text + e.limit() + e.facts() + e.remedy
 }
 
-// suggestCreate adds the remedy for a missing topic or group, if the request could have created it.
-func (e *StatusError) suggestCreate(request protocol.Header) {
-	kind := "topic"
-	switch op := request.Opcode; {
-	case request.Flags&protocol.FlagCreate != 0:
-		return
-	case e.Status == StatusGroupNotFound && op == protocol.OpRegister:
-		kind = "group"
-	case e.Status != StatusTopicNotFound, op != protocol.OpSend && op != protocol.OpPop && op != protocol.OpJoinTopic:
-		return
+// suggestRemedy adds advice to the refusal of x by a broker with the given version of the protocol.
+func (e *StatusError) suggestRemedy(x *call, version uint8) {
+	switch {
+	case e.Reason == ReasonUnknownOpcode:
+		e.remedy = "; the broker is older than this client, and does not know the call"
+	case e.Status == StatusUnsupported && protocol.ReasonUnknownOpcode.Known(version) == protocol.ReasonNone:
+		e.remedy = "; the broker is older than this client, and may not know the call"
+	case x.header.Flags&protocol.FlagCreate == 0:
+		if kind, name := missingName(x, e.Status); name != "" {
+			e.remedy = fmt.Sprintf(`; to create it, run "leasemq %s create %s", or set Create in leasemq's Go client`, kind, name)
+		}
 	}
-	if name, ok := strings.CutPrefix(e.Message, "no "+kind+" "); ok {
-		e.remedy = fmt.Sprintf(`; to create it, run "leasemq %s create %s", or set Create in leasemq's Go client`, kind, name)
+}
+
+// missingName returns the topic or group whose absence status reports, if x could have asked for its creation.
+func missingName(x *call, status Status) (kind, name string) {
+	var (
+		send     protocol.SendRequest
+		pop      protocol.PopRequest
+		join     protocol.JoinTopicRequest
+		register protocol.RegisterRequest
+	)
+	body := x.frame.b[protocol.HeaderBytes:]
+	switch op := x.op(); {
+	case status == StatusGroupNotFound && op == protocol.OpRegister && register.Decode(body) == nil:
+		return "group", register.Group
+	case status != StatusTopicNotFound:
+	case op == protocol.OpSend && send.Decode(body) == nil:
+		return "topic", send.Topic
+	case op == protocol.OpPop && pop.Decode(body) == nil:
+		return "topic", pop.Topic
+	case op == protocol.OpJoinTopic && join.Decode(body) == nil:
+		return "topic", join.Topic
 	}
+	return "", ""
 }
 
 // limit formats Detail for the error text, unless Message already contains it.
@@ -236,9 +261,6 @@ func statusError(h protocol.Header, body []byte) *StatusError {
 	var b protocol.ErrorBody
 	if protocol.DecodeAnswer(&b, body) == nil {
 		e.Message, e.Detail, e.Reason = b.Message, b.Detail, Reason(b.Reason)
-	}
-	if h.Status == protocol.Unsupported && strings.HasSuffix(e.Message, " is not served") {
-		e.Message = "the broker is older than this client, and does not know the call"
 	}
 	return e
 }

@@ -74,6 +74,9 @@ const (
 	ReasonReset          Reason = Reason(protocol.ReasonReset)          // the topic, the group or the group's position in the topic was reset or recreated
 	ReasonMoved          Reason = Reason(protocol.ReasonMoved)          // the queue belongs to another session
 	ReasonTemporary      Reason = Reason(protocol.ReasonTemporary)      // with StatusUnreadable: an index is being repaired, or a disk or node does not answer, so a retry may succeed
+	ReasonNotGrantable   Reason = Reason(protocol.ReasonNotGrantable)   // with StatusNotAllowed: the cause is not a missing right
+	ReasonCreateDenied   Reason = Reason(protocol.ReasonCreateDenied)   // with StatusTopicNotFound or StatusGroupNotFound: the user lacks the right to create it
+	ReasonUnknownOpcode  Reason = Reason(protocol.ReasonUnknownOpcode)  // with StatusUnsupported: the broker does not know the call
 )
 
 // String returns the name of the reason, such as "REGRANTED".

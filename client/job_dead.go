@@ -465,7 +465,7 @@ func (r *bulkRun) resendWithoutPriority(ctx context.Context, messages []*Message
 	var refused []*Message
 	var indexes []int
 	for i, m := range messages {
-		if lacksPriorities(results[i].Err) {
+		if errors.Is(results[i].Err, protocol.SendNoPriorities) {
 			m.Properties = slices.DeleteFunc(m.Properties, func(p Property) bool { return p.Name == codec.PropertyPriority })
 			refused, indexes = append(refused, m), append(indexes, i)
 		}

@@ -273,7 +273,7 @@ func (c *conn) storeAnswer(x *call, h protocol.Header, body []byte) {
 	switch {
 	case !carriesAnswer(h.Status):
 		refusal := statusError(h, body)
-		refusal.suggestCreate(x.header)
+		refusal.suggestRemedy(x, c.limits.version)
 		x.err = refusal
 	case h.Opcode.AnswerAliasesFrame() && x.answer == nil: // the caller decodes it
 		x.body, x.proof, x.awakeSince, x.arrivedAt = body, c.proof, c.link.awake.since(), time.Now()

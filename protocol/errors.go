@@ -39,6 +39,7 @@ type RequestError struct {
 	Status  Status
 	Message string
 	Detail  uint64 // the limit that was exceeded, if any
+	Reason  Reason
 }
 
 func (e *RequestError) Error() string { return fmt.Sprintf("%s: %s", e.Status, e.Message) }
@@ -60,7 +61,7 @@ func Refusal(err error) (Status, ErrorBody) {
 	case errors.As(err, &temporary):
 		return temporary.Status, ErrorBody{Message: temporary.Message, Reason: ReasonTemporary, Detail: temporary.Detail}
 	case errors.As(err, &request):
-		return request.Status, ErrorBody{Message: request.Message, Detail: request.Detail}
+		return request.Status, ErrorBody{Message: request.Message, Reason: request.Reason, Detail: request.Detail}
 	case errors.As(err, &body):
 		return body.Status, ErrorBody{Message: body.Body + ": " + body.Field + ": " + body.Reason, Detail: body.Detail}
 	case errors.As(err, &frame):

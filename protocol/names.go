@@ -112,6 +112,9 @@ var reasonNames = [...]string{
 	ReasonMoved:          "MOVED",
 	ReasonResultLost:     "RESULT_LOST",
 	ReasonTemporary:      "TEMPORARY",
+	ReasonNotGrantable:   "NOT_GRANTABLE",
+	ReasonCreateDenied:   "CREATE_DENIED",
+	ReasonUnknownOpcode:  "UNKNOWN_OPCODE",
 }
 
 // String returns the name of r in the protocol reference.

@@ -99,8 +99,8 @@ func TestRefusal(t *testing.T) {
 		{frameError, BadFrame, 0, "'L' 'Q'"},
 		{bodyError, Invalid, 0, "POP request: session"},
 		{fmt.Errorf("pop: %w", requestError), Invalid, MaxPopSlot, "pop slot 16"},
-		{&RequestError{Unreadable, "damaged", 7}, Unreadable, 7, "damaged"}, // programs may omit the field names
-		{&TemporaryError{RequestError{Unreadable, "not now", 7}}, Unreadable, 7, "not now"},
+		{&RequestError{Status: Unreadable, Message: "damaged", Detail: 7}, Unreadable, 7, "damaged"},
+		{&TemporaryError{RequestError{Status: Unreadable, Message: "not now", Detail: 7}}, Unreadable, 7, "not now"},
 		{io.ErrUnexpectedEOF, Internal, 0, "unexpected EOF"},
 	} {
 		status, body := Refusal(c.err)

@@ -118,8 +118,7 @@ const (
 	Incomplete Status = 64
 )
 
-// Reason says why an entry of an ACK or CHANGE_INVISIBLE was refused, or why a session ended. Part of
-// the wire format.
+// Reason tells apart the causes of a status, or says why a session ended. Part of the wire format.
 type Reason uint8
 
 const (
@@ -136,4 +135,18 @@ const (
 	ReasonMoved          Reason = 10 // the queue belongs to another session
 	ReasonResultLost     Reason = 11 // with OK in the answer to FINISH: the message is done, but its result was discarded
 	ReasonTemporary      Reason = 12 // with UNREADABLE: an index is being repaired, or a disk or node does not answer, so a retry may succeed
+
+	// The rest need version 3 of the protocol.
+	ReasonNotGrantable  Reason = 13 // with NOT_ALLOWED: the cause is not a missing right
+	ReasonCreateDenied  Reason = 14 // with TOPIC_NOT_FOUND or GROUP_NOT_FOUND: the user lacks the right to create it
+	ReasonUnknownOpcode Reason = 15 // with UNSUPPORTED: the broker does not serve the opcode
 )
+
+// Known returns r if the given version of the protocol has it, and otherwise ReasonNone. An older client would show the
+// number of an unknown reason to its user.
+func (r Reason) Known(version uint8) Reason {
+	if r >= ReasonNotGrantable && version < 3 {
+		return ReasonNone
+	}
+	return r
+}

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -154,7 +153,11 @@ func (r refusal) Unwrap() error { return r.StatusError }
 
 // notAllowed returns advice to append to an error about a missing right, or "" for any other error.
 func notAllowed(err error) string {
-	if refused, ok := errors.AsType[*client.StatusError](err); ok && strings.Contains(refused.Message, "lacks the right") {
+	refused, ok := errors.AsType[*client.StatusError](err)
+	if !ok {
+		return ""
+	}
+	if refused.Reason == client.ReasonCreateDenied || refused.Status == client.StatusNotAllowed && refused.Reason != client.ReasonNotGrantable {
 		return ". An administrator can grant it: leasemq user update --help"
 	}
 	return ""

@@ -32,12 +32,11 @@ func turnsPrioritiesOff(c *cobra.Command, o *client.TopicOptions) (rule protocol
 
 // withPriorityAdvice names the exact command in the refusal of a priority. Other errors are returned as they are.
 func withPriorityAdvice(err error, topic string) error {
-	refused, ok := errors.AsType[*client.StatusError](err)
-	if !ok || refused.Message != protocol.SendNoPriorities.String() {
+	if !errors.Is(err, protocol.SendNoPriorities) {
 		return err
 	}
 	advice := "the topic has no priorities: turn them on with leasemq topic update " + topic + " --priorities"
-	return errors.New(strings.Replace(inWords(err), refused.Message, advice, 1))
+	return errors.New(strings.Replace(inWords(err), protocol.SendNoPriorities.String(), advice, 1))
 }
 
 // levelsText says which queues belong to which priority in a topic with n queues per level.

@@ -4,6 +4,8 @@ import (
 	"io"
 	"strings"
 	"testing"
+
+	"github.com/leasemq/leasemq/client"
 )
 
 // What is typed wrong ends with exit code 2 in every command, whoever finds it: the flags, the command, or the broker.
@@ -159,6 +161,24 @@ func TestOtherWordsSuggestCurrentCommands(t *testing.T) {
 	for word, want := range map[string]string{"cancel": "message cancel", "import": "apply"} {
 		if err := onlyCommands(root, []string{word}); !strings.HasSuffix(err.Error(), suggestionText(want)) {
 			t.Errorf("%v, want the suggestion %q", err, want)
+		}
+	}
+}
+
+func TestTheAdviceToGrantARightDoesNotDependOnTheMessage(t *testing.T) {
+	for _, x := range []struct {
+		status     client.Status
+		reason     client.Reason
+		wantAdvice bool
+	}{
+		{client.StatusNotAllowed, client.ReasonNone, true},
+		{client.StatusNotAllowed, client.ReasonNotGrantable, false},
+		{client.StatusTopicNotFound, client.ReasonCreateDenied, true},
+		{client.StatusTopicNotFound, client.ReasonNone, false},
+	} {
+		text := inWords(&client.StatusError{Status: x.status, Reason: x.reason, Message: "other words"})
+		if strings.Contains(text, "An administrator can grant it") != x.wantAdvice {
+			t.Errorf("%s with the reason %s: %s", x.status, x.reason, text)
 		}
 	}
 }

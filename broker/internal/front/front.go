@@ -99,7 +99,9 @@ func (fr *Front) handler(code protocol.Opcode) (*leader.Handler, error) {
 	if h := ld.Handler(code); h != nil {
 		return h, nil
 	}
-	return nil, &protocol.RequestError{Status: protocol.Unsupported, Message: "opcode " + code.String() + " is not served"}
+	return nil, &protocol.RequestError{
+		Status: protocol.Unsupported, Reason: protocol.ReasonUnknownOpcode, Message: "opcode " + code.String() + " is not served",
+	}
 }
 
 func (fr *Front) loops() []*Loop { return *fr.loopList.Load() }

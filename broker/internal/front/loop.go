@@ -233,8 +233,7 @@ func (l *Loop) Frame(p Peer, h protocol.Header, body []byte) bool {
 	}
 	handler, err := e.handler(h.Opcode)
 	if refusal == protocol.OK && err != nil {
-		status, body := protocol.Refusal(err)
-		refusal, why = status, body.Message
+		refusal, why = protocol.Refusal(err)
 	}
 	if refusal == protocol.OK && h.Opcode == protocol.OpHeartbeat && l.heartbeat(c, &r, body) {
 		return true
@@ -266,7 +265,7 @@ func (l *Loop) Frame(p Peer, h protocol.Header, body []byte) bool {
 	o.User, o.Needs, o.NamedSession, o.UserChanges = user, request.Right{}, session, userChanges
 	switch {
 	case refusal != protocol.OK:
-		o.Refuse(refusal, 0, why)
+		o.RefuseBecause(refusal, why.Reason, why.Message)
 	case oversize:
 		o.Refuse(protocol.TooLarge, uint64(e.maxRequestBytes(h.Opcode)),
 			"the request is too large for the log's buffer or for one segment")

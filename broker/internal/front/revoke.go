@@ -65,9 +65,9 @@ func (s *sharedLogin) Check(needs request.Right) error {
 
 // authorizeAgain repeats the checks of Loop.Frame for a request that was read before the latest change to users.
 func (l *Loop) authorizeAgain(o *leader.Request) {
-	var message string
-	if o.User, o.Status, message = l.admit(connOf(o), o.Code, o.NamedSession); o.Status != protocol.OK {
-		o.Refuse(o.Status, 0, message)
+	var why protocol.ErrorBody
+	if o.User, o.Status, why = l.admit(connOf(o), o.Code, o.NamedSession); o.Status != protocol.OK {
+		o.RefuseBecause(o.Status, why.Reason, why.Message)
 		return
 	}
 	l.allowed(o)

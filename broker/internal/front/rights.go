@@ -50,25 +50,25 @@ func hasProof(code protocol.Opcode) bool {
 }
 
 // admit checks the log-in and the ownership of the session, before the request has any effect.
-func (l *Loop) admit(c *conn, code protocol.Opcode, session uint64) (*access.User, protocol.Status, string) {
+func (l *Loop) admit(c *conn, code protocol.Opcode, session uint64) (*access.User, protocol.Status, protocol.ErrorBody) {
 	if hasProof(code) {
-		return nil, protocol.OK, ""
+		return nil, protocol.OK, protocol.ErrorBody{}
 	}
 	u, status, message := l.front.authenticate(&c.identity)
 	if u == nil || session == 0 {
-		return u, status, message
+		return u, status, protocol.ErrorBody{Message: message}
 	}
 	if live, ok := l.front.State.Sessions.Live(session); ok {
 		if !mayUse(u, live.Owner(), live.GroupName()) {
-			return u, protocol.NotAllowed, "the session belongs to another user"
+			return u, protocol.NotAllowed, protocol.ErrorBody{Message: "the session belongs to another user", Reason: protocol.ReasonNotGrantable}
 		}
 		// A user who has lost the right to the group may still settle the session's leases.
 		needs := request.Right{Action: protocol.MayConsume, Of: protocol.NamesOfGroups, Name: live.GroupName()}
 		if code.AsksForWork() && !needs.HeldBy(u) {
-			return u, protocol.NotAllowed, needs.LackedBy(u)
+			return u, protocol.NotAllowed, protocol.ErrorBody{Message: needs.LackedBy(u)}
 		}
 	}
-	return u, protocol.OK, ""
+	return u, protocol.OK, protocol.ErrorBody{}
 }
 
 // mayUse reports whether a user may use a session. A session from before there were users is open to all who may

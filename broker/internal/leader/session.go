@@ -110,7 +110,7 @@ func (ss *sessions) register(o *Request) {
 	if fenced {
 		switch {
 		case ss.belongsToAnother(old.ID, o.User):
-			o.Refuse(protocol.NotAllowed, 0,
+			o.RefuseBecause(protocol.NotAllowed, protocol.ReasonNotGrantable,
 				"the consumer id "+r.ConsumerID+" is in use by a session of another user: "+
 					"choose another id, or end that session first")
 			return

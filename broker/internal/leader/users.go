@@ -33,9 +33,9 @@ func (ad *admin) putUser(o *request.Request, r *protocol.PutUserRequest) {
 	case !r.Create && !known:
 		o.Refuse(protocol.UserNotFound, 0, "no user "+r.Name)
 	case r.SetSecret && known && old.ID == o.Client.Login().UserID() && o.Client.Login().PasswordChanged():
-		o.Refuse(protocol.NotAllowed, 0, "the password has changed since this connection logged in: log in again")
+		o.RefuseBecause(protocol.NotAllowed, protocol.ReasonNotGrantable, "the password has changed since this connection logged in: log in again")
 	case rules.Len() == 0 && !o.Client.Local():
-		o.Refuse(protocol.NotAllowed, 0, "the first user must be created on the broker's own machine")
+		o.RefuseBecause(protocol.NotAllowed, protocol.ReasonNotGrantable, "the first user must be created on the broker's own machine")
 	case r.Create && rules.Len() >= maxUsers:
 		o.Refuse(protocol.LimitExceeded, maxUsers, fmt.Sprintf("there are %d users", maxUsers))
 	default:

@@ -123,6 +123,11 @@ func (o *Request) Refuse(s protocol.Status, detail uint64, message string) {
 	o.Status, o.Why = s, protocol.ErrorBody{Message: message, Detail: detail}
 }
 
+// RefuseBecause is like Refuse for a refusal with a reason, which it omits if the client's version does not have it.
+func (o *Request) RefuseBecause(s protocol.Status, reason protocol.Reason, message string) {
+	o.Status, o.Why = s, protocol.ErrorBody{Message: message, Reason: reason.Known(o.Version)}
+}
+
 // Refused makes err the answer and returns true, unless err is nil.
 func (o *Request) Refused(err error) bool {
 	if err != nil {

@@ -46,10 +46,12 @@ func (o *Request) NotCreated(of protocol.NamesOf, name string) error {
 	if of == protocol.NamesOfGroups {
 		status, message = protocol.GroupNotFound, "no group "+name
 	}
+	refusal := Refusal(status, 0, message)
 	if o.CreateDenied && o.User != nil {
-		message += ", and " + Right{protocol.MayManage, of, name}.LackedBy(o.User) + " to create it"
+		refusal.Message += ", and " + Right{protocol.MayManage, of, name}.LackedBy(o.User) + " to create it"
+		refusal.Reason = protocol.ReasonCreateDenied.Known(o.Version)
 	}
-	return Refusal(status, 0, message)
+	return refusal
 }
 
 // HiddenText replaces a name or a key that the user may not see.
