@@ -14,12 +14,11 @@ const week = 7 * 24 * time.Hour
 // look does what "leasemq pop" does for the first ready message of the topic jobs.
 func (b *busyRig) look(group string, ack bool) {
 	b.t.Helper()
-	var s protocol.RegisterAnswer
-	b.c.ok(protocol.OpRegister, protocol.FlagCreate, &protocol.RegisterRequest{Group: group, ConsumerID: "pop", ClientInfo: "leasemq pop by ada"}, &s)
-	if p := b.c.pop(popRequest(s.Session, "jobs", 1)); ack {
-		b.c.ack(s.Session, receipts(&p)...)
+	session := b.c.registerProvisional(group)
+	if p := b.c.pop(popRequest(session, "jobs", 1)); ack {
+		b.c.ack(session, receipts(&p)...)
 	}
-	b.leave(s.Session)
+	b.leave(session)
 }
 
 func (b *busyRig) leave(session uint64) {
@@ -71,17 +70,22 @@ func TestALookWithPopLosesNoJob(t *testing.T) {
 	}
 }
 
-func TestHoldOfPopEndsBesideAnotherGroupUnlessAWorkerHasJoined(t *testing.T) {
+func TestProvisionalHoldEndsBesideAnotherGroupUnlessAWorkerHasJoined(t *testing.T) {
 	t.Parallel()
 	b := newBusyRig(t, defaultRetention)
 	b.c.sendBodies("jobs", "a", "b", "c")
-	b.look("joined", true)
+	b.look("look", true)
+	b.look("look", true)
+	b.leave(b.c.registerProvisional("joined"))
 	b.leave(b.c.register("joined", "worker").Session)
 	b.look("joined", true)
-	b.look("look", true)
-	b.look("look", true)
 	b.outlastHolds()
-	b.wantJobs("joined", "c")
+	var shown protocol.ShowGroupAnswer
+	b.c.ok(protocol.OpShowGroup, 0, &protocol.NameRequest{Name: "look"}, &shown)
+	if missed := shown.Cursors[0].Dropped; missed != 1 {
+		t.Errorf("the broker reports %d missed jobs instead of 1", missed)
+	}
+	b.wantJobs("joined", "b", "c")
 	b.wantJobs("look")
 }
 

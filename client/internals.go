@@ -48,6 +48,12 @@ func (c clientInternals) Call(ctx context.Context, op protocol.Opcode, illegal e
 	return c.Owner.admin(ctx, op, illegal, request, answer)
 }
 
+// RegisterProvisional is Register with protocol.RegisterRequest.Provisional.
+func (c clientInternals) RegisterProvisional(ctx context.Context, group string, o RegisterOptions) (*Session, error) {
+	o.provisional = true
+	return c.Owner.Register(ctx, group, o)
+}
+
 // Abort closes the client without sending the messages that SendAsync has queued.
 func (c clientInternals) Abort() {
 	c.Owner.link.asyncSends.isAborted.Store(true)

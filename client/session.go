@@ -55,6 +55,8 @@ type RegisterOptions struct {
 	ownedByConsumer bool
 	// will is set by a Consumer, unless it has NoWill. Other sessions have none, because their work can outlive the process.
 	will bool
+	// provisional is protocol.RegisterRequest.Provisional.
+	provisional bool
 	// nonce identifies the registration, so that a retry after an unknown outcome gets the same session. If it is zero,
 	// Register picks a random one.
 	nonce [protocol.NonceBytes]byte
@@ -138,7 +140,7 @@ type Session struct {
 
 // Register opens a session in group.
 func (c *Client) Register(ctx context.Context, group string, o RegisterOptions) (*Session, error) {
-	request := protocol.RegisterRequest{Group: group, ConsumerID: o.ConsumerID, ClientInfo: o.ClientInfo}
+	request := protocol.RegisterRequest{Group: group, ConsumerID: o.ConsumerID, ClientInfo: o.ClientInfo, Provisional: o.provisional}
 	if o.After != nil {
 		request.Previous, request.ConsumerID = o.After.id, o.After.consumerID
 		if !sameCluster(o.After.identity, c.link.limits.Load().identity) {
@@ -173,7 +175,7 @@ func (c *Client) Register(ctx context.Context, group string, o RegisterOptions) 
 	answer := new(protocol.RegisterAnswer)
 	x := c.link.newCall(protocol.OpRegister, flags, 1<<10)
 	x.frame.b = request.Append(x.frame.b)
-	x.answer = answer
+	x.answer, x.isProvisional = answer, o.provisional
 	if !o.Shared { // other processes may be using the session
 		x.orphan = func(*call) { c.unregister(answer.Session, nil) }
 	}

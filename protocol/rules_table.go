@@ -88,10 +88,6 @@ const (
 	EndPause     uint64 = 1<<64 - 2
 )
 
-// HoldOfPop is the HoldMs of a group that "leasemq pop" has created. It lasts a week, and the further millisecond tells it from
-// an operator's hold. When it ends, the group counts as absent.
-const HoldOfPop = 7*24*60*60*1000 + 1
-
 // HoldForever in HoldMs keeps a group's unfinished messages however long it has no session. In DeadForMs, it keeps dead
 // letters until they are retried or dropped.
 const HoldForever uint64 = 1<<64 - 1
@@ -391,9 +387,9 @@ func (x *Rule) Text(value uint64) string {
 }
 
 // Shown is Text for a table of a group's rules. No flag accepts what it adds.
-func (x *Rule) Shown(value uint64) string {
-	if x.Flag == "hold" && value == HoldOfPop {
-		return x.Text(HoldOfPop-1) + ", until a worker joins"
+func (x *Rule) Shown(value uint64, source Source) string {
+	if x == HoldRule && IsProvisional(value, source) {
+		return x.Text(ProvisionalHoldMs) + ", until a worker joins"
 	}
 	return x.Text(value)
 }

@@ -283,18 +283,20 @@ func (s *rulesShown) MarshalJSON() ([]byte, error) {
 }
 
 func (s *rulesShown) text(w io.Writer) {
+	var sources plumbing.Sources
 	r := (*protocol.GroupRules)(s)
 	for i := range protocol.Rules {
 		x := &protocol.Rules[i]
-		label, text := strings.ReplaceAll(x.Flag, "-", " "), x.Shown(x.Get(r))
+		label, text := strings.ReplaceAll(x.Flag, "-", " "), x.Shown(x.Get(r), sources[x.Number])
 		switch v := x.Get(r); {
 		case x.Flag == "":
 			continue
+		case x == protocol.HoldRule && protocol.IsProvisional(v, sources[x.Number]):
 		case v != 0 && v == x.Unlimited && x.Unit == protocol.Milliseconds:
 			text = forever
 		case v != 0 && v == x.Unlimited:
 			text = "any number"
-		case v != 0 && v != protocol.HoldOfPop && x.Unit == protocol.Milliseconds:
+		case v != 0 && x.Unit == protocol.Milliseconds:
 			text = spelled(v)
 		case v != 0 && x.Unit == protocol.Moment:
 			text = time.UnixMilli(int64(v)).Format(time.DateTime)

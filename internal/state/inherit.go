@@ -8,12 +8,13 @@ import (
 )
 
 // Retention copies a group's unfinished jobs forward and moves the beginning of their queue past them. If that group is
-// deleted, or has only served a look with pop, the topic's next group inherits those copies.
+// deleted, or is provisional, the topic's next group inherits those copies.
 
 // HasCopiesToInherit reports whether a new group of the topic with that id gets the copies below the beginnings of its
 // queues. A topic with limits has none, because they cannot be told from copies of the messages that it has deleted.
 func (st *State) HasCopiesToInherit(topic uint32) bool {
-	if !st.KeepsForFirstGroup(topic) || slices.ContainsFunc(st.Leases.SubsOf(topic), func(sub uint32) bool { return !st.HasHoldOfPop(sub) }) {
+	isOrdinary := func(sub uint32) bool { return !st.IsProvisional(st.Leases.At(sub).Group) }
+	if !st.KeepsForFirstGroup(topic) || slices.ContainsFunc(st.Leases.SubsOf(topic), isOrdinary) {
 		return false
 	}
 	x := st.Topics.At(st.Topics.SlotOf(topic))

@@ -2,6 +2,7 @@ package state
 
 import (
 	"math"
+	"slices"
 	"strings"
 
 	"github.com/leasemq/leasemq/codec"
@@ -11,10 +12,22 @@ import (
 // ReadByBroadcast in Topic.ReadUpTo says that broadcasting consumers read the topic. They keep no message.
 const ReadByBroadcast = math.MaxUint64
 
-// HasHoldOfPop reports whether the group of the subscription in a slot has protocol.HoldOfPop.
-func (st *State) HasHoldOfPop(subSlot uint32) bool {
-	g, _ := st.Sessions.GroupByID(st.Leases.At(subSlot).Group)
-	return g.Rules.HoldMs == protocol.HoldOfPop
+// ProvisionalFormat is the first format version that stores protocol.SourceProvisional.
+const ProvisionalFormat = 16
+
+// IsProvisional reports whether the group with that id is provisional; see protocol.IsProvisional.
+func (st *State) IsProvisional(group uint32) bool {
+	g, _ := st.Sessions.GroupByID(group)
+	source := protocol.SourceStored
+	if slices.Contains(st.Sources.OfRules(group), HoldSource(protocol.SourceProvisional)) {
+		source = protocol.SourceProvisional
+	}
+	return protocol.IsProvisional(g.Rules.HoldMs, source)
+}
+
+// HoldSource returns the entry that gives the hold of a group a source other than the operator.
+func HoldSource(source protocol.Source) codec.SourceEntry {
+	return codec.SourceEntry{Number: protocol.HoldRule.Number, Kind: uint8(source)}
 }
 
 // AwaitsGroup reports whether the messages of the topic with that id must be kept for its first group.

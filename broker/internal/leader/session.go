@@ -64,6 +64,9 @@ func (ss *sessions) readRegister(o *Request, b []byte) error {
 	if err != nil {
 		return err
 	}
+	if r.Provisional && o.Version < 3 {
+		return request.Refusal(protocol.Invalid, 0, "a provisional registration needs version 3 of the protocol")
+	}
 	for _, receipt := range r.Receipts {
 		o.addTicket(&ss.Key, receipt)
 	}
@@ -96,10 +99,13 @@ func (ss *sessions) register(o *Request) {
 		o.Refused(o.NotCreated(protocol.NamesOfGroups, r.Group))
 		return
 	case !ok:
-		if o.Refused(ss.admin.createGroup(r.Group, rulesAtFirstUse(r), 0, 0)) {
+		if o.Refused(ss.admin.createGroup(r.Group, protocol.GroupRules{}, 0, 0)) {
 			return
 		}
 		g, _ = ss.State.Sessions.GroupNamed(r.Group)
+		if r.Provisional {
+			ss.admin.makeProvisional(g.ID)
+		}
 		ss.noteFirstUse(&o.Request, "group create", "", r.Group)
 	}
 	if r.ReclaimMs > g.Rules.MaxInvisibleMs {
@@ -148,7 +154,9 @@ func (ss *sessions) register(o *Request) {
 		}
 		ss.endSession(old.ID, cause)
 	}
-	ss.admin.endHoldOfPop(&g, r)
+	if !r.Provisional {
+		ss.admin.makeOrdinary(g.ID)
+	}
 	s := ss.startSession(g.ID, r, o.User)
 	ss.leases.reclaim(o, &s, r.ReclaimMs)
 	ss.describeSession(o, &s)

@@ -20,14 +20,17 @@ func graceMs(holdMs int64) int64 { return min(holdMs/7, IdleGraceMs) }
 // clock idleMs.
 type idleWarning struct{ idleMs, atMs int64 }
 
-// holdsData reports whether retention must keep the unfinished and unread messages of the subscription in slot. A group
-// whose protocol.HoldOfPop has ended counts as absent, so a topic with only such groups keeps them for its first group.
+// holdsData reports whether retention must keep the unfinished and unread messages of the subscription in slot. A
+// provisional group whose hold has ended counts as absent, so a topic with only such groups keeps them for its first group.
 func (r *Retention) holdsData(tx *journal.Tx, slot uint32) bool {
 	st, sub := tx.State, tx.State.Leases.At(slot)
 	if r.isWithinHold(tx, sub.Group) {
 		return true
 	}
-	isPresent := func(slot uint32) bool { return !st.HasHoldOfPop(slot) || r.isWithinHold(tx, st.Leases.At(slot).Group) }
+	isPresent := func(slot uint32) bool {
+		group := st.Leases.At(slot).Group
+		return !st.IsProvisional(group) || r.isWithinHold(tx, group)
+	}
 	return !slices.ContainsFunc(st.Leases.SubsOf(sub.Topic), isPresent) && st.KeepsForFirstGroup(sub.Topic)
 }
 

@@ -12,7 +12,7 @@ import (
 // Instead, the queue's begin stays at the group's offset, and all of the queue's messages in the segment from that
 // offset on are copied forward. They stay in the queue, like the messages of a sparse segment (sparse.go). The messages
 // of a topic that waits for its first group are kept in the same way, from the queue's begin on. So are those that
-// a group with protocol.HoldOfPop has not read, because a look with pop must not hide them from later groups.
+// a provisional group has not read, because a look with pop must not hide them from later groups.
 
 // inPlace describes the messages of a segment that stay in their queues for assigned or future groups.
 type inPlace struct {

@@ -10,13 +10,12 @@ import (
 	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/storage/reindex"
-	"github.com/leasemq/leasemq/protocol"
 )
 
 // This file handles the segment's unread messages, which a group has not received yet. If they are few, the segment
 // does not stay for them. KEEP records move the group's cursors past them and make each one ready, as if it had been
 // released unseen. They then count as unfinished messages, and are copied forward like the others (copy.go). The
-// unread messages of an assigned group, of a group that pop has created, and of a topic that waits for its first group,
+// unread messages of an assigned group, of a provisional group, and of a topic that waits for its first group,
 // stay in place (inplace.go).
 //
 // They are few if they fill at most 1/CopyShare of the segment, or if all needed and unread messages make up at most a
@@ -107,7 +106,7 @@ func (s *segment) appendUnread(tx *journal.Tx, runs []unreadRun, q state.QueueNa
 		if next := tx.State.Leases.Position(slot, q.Queue).Next; next < end && s.r.holdsData(tx, slot) {
 			g, _ := tx.State.Sessions.GroupByID(sub.Group)
 			u := unreadRun{QueueName: q, sub: sub.ID, group: sub.Group, from: next, end: end}
-			u.inPlace = g.Rules.Assigned || g.Rules.HoldMs == protocol.HoldOfPop
+			u.inPlace = g.Rules.Assigned || tx.State.IsProvisional(sub.Group)
 			if !u.inPlace {
 				u.filter = slices.Clone(tx.State.Leases.Filter(slot))
 			}

@@ -89,7 +89,7 @@ func group(ctx context.Context, broker *client.Client, q url.Values) (any, error
 		x := &protocol.Rules[i]
 		if value := x.Get(&rules); x.Flag != "" && x.Flag != "pause" {
 			isDefault := x.Named && value == x.Unlimited || !x.Named && value == x.Default
-			settings = append(settings, settingRow{x.Name, x.Shown(value), x.Meaning, x.Flag, isDefault, sources.Text(x)})
+			settings = append(settings, settingRow{x.Name, x.Shown(value, sources[x.Number]), x.Meaning, x.Flag, isDefault, sources.Text(x)})
 		}
 	}
 	row, err := rowOfGroup(ctx, broker, name, backlog, members)
