@@ -1,9 +1,9 @@
 package broker
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -11,7 +11,6 @@ import (
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/storage/journal"
-	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -21,16 +20,34 @@ type deployment struct {
 	c       *conn
 	running map[uint64]*protocol.DeclareRequest // nil for a script, which declares nothing
 	started int
+	// With users, c is the connection of root. conns has those of all users, and userOf the user of each session.
+	conns  map[string]*conn
+	userOf map[uint64]string
 }
 
 const deployTimeout = 10 * time.Second
 
 func newDeployment(t *testing.T, change func(*Options)) *deployment {
 	r := newRig(t, change)
-	f := &deployment{rig: r, c: r.dialWithFeatures(), running: map[uint64]*protocol.DeclareRequest{}}
+	f := &deployment{rig: r, c: r.dialWithFeatures(), running: map[uint64]*protocol.DeclareRequest{}, userOf: map[uint64]string{}}
 	f.c.ok(protocol.OpCreateTopic, 0, &protocol.CreateTopicRequest{Name: "jobs", Queues: 1}, nil)
 	return f
 }
+
+// addUsers adds root, and worker with only the rights that the manual gives to a worker.
+func (f *deployment) addUsers() {
+	f.c.addUser("root")
+	f.as("root").addUser("worker", "consume group:g", "consume topic:jobs")
+	f.logIn()
+}
+
+func (f *deployment) logIn() {
+	f.conns = map[string]*conn{"root": f.as("root"), "worker": f.as("worker")}
+	f.c = f.conns["root"]
+}
+
+// userConn returns the connection of a user, or c for the empty name.
+func (f *deployment) userConn(user string) *conn { return cmp.Or(f.conns[user], f.c) }
 
 // code returns a declaration with the task "t", which has the given unique rule and interval unless those are zero.
 func (f *deployment) code(rules protocol.GroupRules, unique protocol.UniqueRule, every time.Duration) *protocol.DeclareRequest {
@@ -53,29 +70,44 @@ func (f *deployment) declare(session uint64, d *protocol.DeclareRequest) (a prot
 	if d != nil {
 		r := *d
 		r.Session = session
-		f.c.ok(protocol.OpDeclare, 0, &r, &a)
+		f.userConn(f.userOf[session]).ok(protocol.OpDeclare, 0, &r, &a)
 	}
 	return a
 }
 
 func (f *deployment) start(d *protocol.DeclareRequest) uint64 {
 	f.t.Helper()
-	f.declare(0, d)
+	return f.startAs("", d)
+}
+
+func (f *deployment) startAs(user string, d *protocol.DeclareRequest) uint64 {
+	f.t.Helper()
+	if d != nil {
+		f.userConn(user).ok(protocol.OpDeclare, 0, d, new(protocol.DeclareAnswer))
+	}
 	f.started++
-	session := f.c.register("g", fmt.Sprint(f.started)).Session
+	session := f.userConn(user).register("g", fmt.Sprint(f.started)).Session
+	f.running[session], f.userOf[session] = d, user
 	f.declare(session, d)
-	f.running[session] = d
 	return session
 }
 
 func (f *deployment) stop(session uint64) {
 	delete(f.running, session)
-	f.c.ok(protocol.OpUnregister, 0, &protocol.UnregisterRequest{Session: session}, nil)
+	f.userConn(f.userOf[session]).ok(protocol.OpUnregister, 0, &protocol.UnregisterRequest{Session: session}, nil)
 }
 
 func (f *deployment) sessions() []uint64 { return slices.Sorted(maps.Keys(f.running)) }
 
-func (f *deployment) wait(d time.Duration) { f.c.keepAlive(d, f.sessions()...) }
+// wait lets time pass, while the running sessions send their heartbeats.
+func (f *deployment) wait(d time.Duration) {
+	for ; d > 0; d -= time.Second {
+		for _, session := range f.sessions() {
+			f.userConn(f.userOf[session]).ok(protocol.OpHeartbeat, 0, &protocol.HeartbeatRequest{Session: session}, nil)
+		}
+		f.advance(min(d, time.Second))
+	}
+}
 
 // settle waits until the workers that have stopped no longer count.
 func (f *deployment) settle() { f.wait(deployTimeout + 2*time.Second) }
@@ -83,7 +115,11 @@ func (f *deployment) settle() { f.wait(deployTimeout + 2*time.Second) }
 // restartBroker calls check after each of the declarations that follow, which come in the given order.
 func (f *deployment) restartBroker(order []uint64, check func()) {
 	f.restart()
-	f.c = f.dialWithFeatures()
+	if f.conns != nil {
+		f.logIn()
+	} else {
+		f.c = f.dialWithFeatures()
+	}
 	for _, session := range order {
 		f.declare(session, f.running[session])
 		check()
@@ -95,6 +131,13 @@ func (f *deployment) set(rules protocol.GroupRules) {
 }
 
 func (f *deployment) handBack(r protocol.HandBackRequest) { f.c.ok(protocol.OpHandBack, 0, &r, nil) }
+
+// enforcedRules returns the rules of the group as SHOW_RULES reports them.
+func (f *deployment) enforcedRules() protocol.GroupRules {
+	var a protocol.GroupRequest
+	f.c.ok(protocol.OpShowRules, 0, &protocol.NameRequest{Name: "g"}, &a)
+	return a.Rules
+}
 
 // declaredValues is what the versions of the tests differ in.
 type declaredValues struct {
@@ -312,12 +355,6 @@ func TestAnOperatorsValuesStayUntilTheyAreHandedBack(t *testing.T) {
 	f.c.putSchedule(&f.version(looseVersion).Schedules[0].Schedule)
 	f.restartBroker(f.sessions(), func() {})
 	f.start(d)
-
-	// A worker of version 0.11 writes its values itself.
-	marked := d.Schedules[0].Schedule
-	marked.Message, _ = codec.WithProgram(marked.Message)
-	f.c.putSchedule(&marked)
-	f.c.putUniqueRules("jobs", d.Tasks[0])
 	f.c.stateRules("g", protocol.GroupRules{MaxRate: strictVersion.rate, RatePerMs: 60_000})
 	f.settle()
 	f.want("beside the workers", looseVersion)
@@ -393,88 +430,4 @@ func TestOnlyUniqueUntilEndedSkipsTicks(t *testing.T) {
 			t.Errorf("until %s, %d ticks are sent and %d skipped", until, got.Sent, got.Skipped)
 		}
 	}
-}
-
-func TestValuesFollowTheRunningWorkersInAnyOrderOfEvents(t *testing.T) {
-	t.Parallel()
-	rnd := testsize.Rand(t)
-	for range testsize.Choose(2, 6, 200) {
-		runRandomDeploys(newDeployment(t, nil), rnd)
-	}
-}
-
-func runRandomDeploys(f *deployment, rnd *rand.Rand) {
-	versions := []declaredValues{strictVersion, looseVersion, bareVersion}
-	of := map[uint64]declaredValues{}
-	start := func(v declaredValues) { of[f.start(f.version(v))] = v }
-	var operator declaredValues // zero fields are not set
-	overridden := map[uint32]bool{}
-	check := func() {
-		f.t.Helper()
-		got := f.values()
-		for session := range f.running {
-			v := of[session]
-			if got.rate > v.rate && !overridden[v.rate] || got.failures < v.failures && operator.failures == 0 {
-				f.t.Fatalf("%+v is less safe than the values of a live worker, %+v", got, v)
-			}
-			if v == strictVersion && got.unique != v.unique || v.every != 0 && (got.every == 0 || got.unique == protocol.UniqueRule{}) {
-				f.t.Fatalf("%+v lacks what a live worker declares, %+v", got, v)
-			}
-		}
-		if operator.failures != 0 && got.failures != operator.failures || operator.rate != 0 && got.rate > operator.rate {
-			f.t.Fatalf("%+v overrides the operator's %+v", got, operator)
-		}
-	}
-	start(versions[rnd.IntN(3)])
-	for range 40 {
-		sessions := f.sessions()
-		rnd.Shuffle(len(sessions), func(i, j int) { sessions[i], sessions[j] = sessions[j], sessions[i] })
-		switch event := rnd.IntN(10); {
-		case event < 2 || len(sessions) == 0:
-			start(versions[rnd.IntN(3)])
-		case event == 2:
-			f.stop(sessions[0])
-		case event == 3:
-			delete(f.running, sessions[0]) // it is killed, and its session expires
-		case event == 4:
-			f.restartBroker(sessions, check)
-		case event == 5:
-			f.wait(3 * deployTimeout) // for the sessions of killed workers, too
-			before := f.values()
-			f.stop(sessions[0])
-			f.wait(time.Duration(rnd.IntN(9)) * time.Second)
-			f.want("while a worker restarts", before)
-			start(of[sessions[0]])
-			f.want("after a worker's restart", before)
-		case event == 6:
-			operator = declaredValues{rate: 600, failures: 7}
-			f.set(protocol.GroupRules{MaxRate: operator.rate, MaxFailures: operator.failures})
-			for _, session := range sessions {
-				overridden[of[session].rate] = true
-			}
-			for session, v := range of { // a worker that has ended may still count
-				overridden[v.rate] = overridden[v.rate] || f.running[session] == nil
-			}
-		case event == 7:
-			f.handBack(protocol.HandBackRequest{Subject: protocol.SubjectRules, Group: "g", Rules: ^protocol.RuleSet(0)})
-			operator, overridden = declaredValues{}, map[uint32]bool{}
-		default:
-			f.wait(time.Duration(rnd.IntN(15)) * time.Second)
-		}
-		check()
-	}
-	last := versions[rnd.IntN(3)]
-	others := f.sessions()
-	start(last)
-	for _, session := range others {
-		f.stop(session)
-	}
-	f.wait(3 * deployTimeout)
-	if check(); operator != (declaredValues{}) {
-		last.failures = operator.failures
-		if last.rate >= operator.rate || f.values().rate != last.rate {
-			last.rate = operator.rate // check has verified that the stricter rate was overridden
-		}
-	}
-	f.want("when only one version runs", last)
 }

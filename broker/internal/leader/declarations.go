@@ -357,6 +357,9 @@ func (dc *declarations) decideAll(id uint32, group *claimants, nowMs int64) {
 			times = append(times, c.untilMs)
 		}
 	}
+	if slices.ContainsFunc(group.claims, func(c *claim) bool { return c.numSessions == 0 && c.isSettled(nowMs) }) {
+		dc.decideRules(nil, id) // the claim may stop counting in the tick in which it settles
+	}
 	dc.forget(id, nowMs)
 	group.dueMs = math.MaxInt64
 	for _, ms := range times {
