@@ -45,6 +45,8 @@ type (
 	GroupMeasures = query.GroupMeasures
 	// TaskMeasures is what was measured of one task since the broker began to lead.
 	TaskMeasures = query.TaskMeasures
+	// UnwantedTag is a tag whose jobs wait because no running worker of their group has it.
+	UnwantedTag = query.UnwantedTag
 	// Distribution is a histogram.
 	Distribution = stats.Distribution
 )
@@ -200,6 +202,12 @@ func (e *Engine) MeasureGroups(groups []string, visit func(*GroupMeasures) bool)
 // more entry, with an empty name, that sums its other jobs. The result is empty unless the engine leads.
 func (e *Engine) MeasureTasks(match func(group string) bool) []TaskMeasures {
 	return e.front.Queries.MeasureTasks(match)
+}
+
+// UnwantedTags returns the tags whose jobs wait for a worker, in the groups that match. The result is empty unless the engine
+// leads.
+func (e *Engine) UnwantedTags(match func(group string) bool) []UnwantedTag {
+	return e.front.Queries.UnwantedTags(match)
 }
 
 // OldestLeases returns the age of the oldest lease of each group that has one.

@@ -33,7 +33,7 @@ func TestPopsWithOtherTags(t *testing.T) {
 	if len(c.pushes) != 1 || c.pushes[0].Opcode != protocol.OpFilterDiffers || m.Decode(c.pushes[0].body) != nil || m.Session != s || m.Topic != "jobs" {
 		t.Errorf("%d pushes, the first %+v", len(c.pushes), m)
 	}
-	for _, tags := range [][]string{{"a"}, {"a", "c"}, {"c"}} {
+	for _, tags := range [][]string{{"a", "c"}, {"c"}} {
 		if status, _ := c.refused(protocol.OpPop, 0, pop(tags...)); status != protocol.FilterConflict {
 			t.Errorf("tags %v: %s", tags, status)
 		}

@@ -184,6 +184,10 @@ func (d *lockstep) randomTags(group, topic string) (tags []string) {
 	if d.rnd.IntN(2) == 0 {
 		return nil
 	}
+	if sub := d.m.groups[group].subs[topic]; sub != nil && len(tags) > 0 &&
+		!slices.ContainsFunc(tags, func(tag string) bool { return !slices.Contains(sub.filter, tag) }) {
+		return slices.Clone(sub.filter) // the model sets no jobs aside; group_other_tags_test.go covers that
+	}
 	return tags
 }
 

@@ -206,7 +206,7 @@ func (t *Table) auditMarks() error {
 // leases to held, by session slot.
 func (t *Table) auditCursor(ci uint32, held map[uint32]uint32) (n int, err error) {
 	c := t.cursors.At(ci)
-	var leasedN, requeuedN, aheadN, readyN, keyReadyN, unseenN, deadN uint32
+	var leasedN, requeuedN, aheadN, readyN, keyReadyN, unseenN, asideN, deadN uint32
 	var unfinishedBelow uint64
 	t.index.walk(&c.entries, func(offset uint64, i uint32) bool {
 		n++
@@ -232,6 +232,12 @@ func (t *Table) auditCursor(ci uint32, held map[uint32]uint32) (n int, err error
 			}
 		case requeued:
 			requeuedN++
+			if t.isAside(c.sub, i) {
+				if asideN++; e.ready || timed || !e.inPlace() {
+					err = fmt.Errorf("offset %d is set aside: ready %t, timer %t, ending %d", offset, e.ready, timed, e.ending)
+				}
+				break
+			}
 			switch {
 			case t.keyQueueOf(i) != 0:
 				if e.ready {
@@ -274,6 +280,9 @@ func (t *Table) auditCursor(ci uint32, held map[uint32]uint32) (n int, err error
 		return n, fmt.Errorf("stored/found: leased %d/%d, requeued %d/%d, ahead %d/%d, ready %d/%d, unseen %d/%d, dead %d/%d",
 			c.leased, leasedN, c.requeued, requeuedN, c.ahead, aheadN, c.ready.count, readyN, c.nUnseen, unseenN,
 			c.nDead, deadN)
+	}
+	if asideN != c.nAside {
+		return n, fmt.Errorf("found %d messages that are set aside, but the counter is %d", asideN, c.nAside)
 	}
 	if c.keys != 0 {
 		keys := t.cursorKeys.At(c.keys)

@@ -56,6 +56,7 @@ func (t *Table) dropSub(slot uint32) {
 	t.suspended -= int(s.suspended)
 	t.garbage.drops++
 	t.queues[slot] = nil
+	delete(t.aside, slot)
 	t.tombstones.live -= int(s.tombstones.count)
 	t.tombstones.bySize.resize(slot, 0)
 	t.dropResults(slot)

@@ -124,11 +124,18 @@ const returnedTurnWait = 1 << 30
 // returnTurn is called when a message of keyQueue l, which may be 0, was released before it started. If that leaves a
 // key of a fair group without a leased message, the key goes first instead of waiting for all other keys again.
 func (t *Table) returnTurn(l uint32) {
+	if l != 0 && t.IsFair(t.keys.rows.At(t.keyQueues.At(l).key).group) {
+		t.goFirst(l)
+	}
+}
+
+// goFirst moves keyQueue l, which may be 0, before the other open ones, if it is open and has the rank 0.
+func (t *Table) goFirst(l uint32) {
 	if l == 0 {
 		return
 	}
 	x := t.keyQueues.At(l)
-	if !x.open || x.rank > 0 || !t.IsFair(t.keys.rows.At(x.key).group) {
+	if !x.open || x.rank > 0 {
 		return
 	}
 	first := t.keyQueues.At(t.cursorKeys.At(t.cursors.At(x.cursor).keys).firstOpen)

@@ -89,6 +89,9 @@ func (t *Table) SetKeyRules(group uint32, rules KeyRules, stampMs int64) {
 	case g == nil:
 		g = t.addKeyedGroup(group)
 	}
+	for _, slot := range t.ofGroup[group] { // several messages of one key could otherwise wait for each other's order
+		t.endAside(slot)
+	}
 	t.changeRate(group, g.Rate, rules.Rate)
 	if rules.Ordered && !g.Ordered {
 		t.sortKeyReady(group)

@@ -7,7 +7,7 @@ import "github.com/leasemq/leasemq/codec"
 func (t *Table) RetryNow(r *codec.RetryNow) {
 	for k := range r.Messages {
 		m := &r.Messages[k]
-		_, i := t.messageOf(r.Sub, m)
+		c, i := t.messageOf(r.Sub, m)
 		if i == 0 || t.entries.At(i).state != requeued {
 			t.violate("retry of offset %d with token %d, which is neither retrying nor ready again", m.Offset, m.Token)
 			continue
@@ -16,6 +16,7 @@ func (t *Table) RetryNow(r *codec.RetryNow) {
 		// The message now looks as if it had been released without delay, so a snapshot restores it as ready.
 		e.atMs = min(e.atMs, e.sinceMs)
 		if !e.ready {
+			t.leaveAside(c, i)
 			t.wheel.Cancel(i)
 			t.countSuspended(i, -1)
 			t.makeReady(i)

@@ -37,6 +37,7 @@ func (t *Table) Reset(r *codec.Reset, stampMs int64, begin func(topic uint32, qu
 		}
 	}
 	t.moves++
+	t.endAside(slot)
 	starts, unseen := slices.Clone(r.Queues), make([][]uint64, len(r.Queues))
 	for i, q := range r.Queues {
 		starts[i].Next = max(q.Next, begin(t.subs.At(slot).topic, q.Queue))
@@ -325,6 +326,7 @@ func (t *Table) SetFilter(r *codec.Filter) {
 		return
 	}
 	t.moves++
+	t.endAside(slot) // the next pop skips those that the filter rejects
 	s := t.subs.Mut(slot)
 	s.nTags = uint32(copy(s.filter[:], r.Filter))
 	clear(s.filter[s.nTags:])

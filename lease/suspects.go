@@ -77,12 +77,17 @@ func (t *Table) IsSuspect(slot uint32, queue uint16, offset uint64) bool {
 // NextSuspect returns the lowest offset in a queue of a ready suspect that its key allows to start at nowMs on the
 // lease clock. ok is false if there is none.
 func (t *Table) NextSuspect(slot uint32, queue uint16, nowMs int64) (offset uint64, ok bool) {
+	return t.NextWantedSuspect(slot, queue, nowMs, nil)
+}
+
+// NextWantedSuspect is NextSuspect among the messages for which wants returns true. If wants is nil, all are wanted.
+func (t *Table) NextWantedSuspect(slot uint32, queue uint16, nowMs int64, wants func(queue uint16, offset uint64) bool) (offset uint64, ok bool) {
 	c := t.cursors.At(t.queues[slot][queue])
 	if c.nSuspects == 0 {
 		return 0, false
 	}
 	t.index.walk(&c.suspects, func(at uint64, i uint32) bool {
-		offset, ok = at, t.keyAllowsStart(i, nowMs)
+		offset, ok = at, t.keyAllowsStart(i, nowMs) && (wants == nil || wants(queue, at))
 		return !ok
 	})
 	return offset, ok

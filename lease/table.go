@@ -76,6 +76,7 @@ type cursor struct {
 	// unseen indexes the ready messages that keep their place in the queue. Like ready, it is derived.
 	unseen  tree
 	nUnseen uint32
+	nAside  uint32 // requeued messages that are set aside (aside.go); derived
 	// dead indexes the dead letters. It is derived.
 	dead  tree
 	nDead uint32
@@ -146,13 +147,14 @@ type Table struct {
 
 	// The remaining fields are derived.
 	wheel           *timingwheel.Wheel
-	holders         []sessionLeases     // by session slot
-	byID            map[uint32]uint32   // slot by subscription id
-	byPair          map[uint64]uint32   // slot by pair(group, topic)
-	queues          [][]uint32          // cursor indexes by subscription slot and queue
-	ofTopic         map[uint32][]uint32 // subscription slots by topic, sorted by subscription id
-	ofGroup         map[uint32][]uint32 // subscription slots by group, sorted by subscription id
-	finishedEntries int                 // entries of finished messages that their cursor has not passed
+	holders         []sessionLeases      // by session slot
+	byID            map[uint32]uint32    // slot by subscription id
+	byPair          map[uint64]uint32    // slot by pair(group, topic)
+	queues          [][]uint32           // cursor indexes by subscription slot and queue
+	ofTopic         map[uint32][]uint32  // subscription slots by topic, sorted by subscription id
+	ofGroup         map[uint32][]uint32  // subscription slots by group, sorted by subscription id
+	aside           map[uint32]*asideSet // by subscription slot; no set is empty
+	finishedEntries int                  // entries of finished messages that their cursor has not passed
 	dead            int
 	leased          int
 	suspended       int
@@ -313,6 +315,7 @@ type Position struct {
 	Dropped                      uint64
 	Ready                        uint32 // requeued messages that are ready and have no known key
 	Unseen                       uint32 // those among Ready that keep their place in the queue
+	Aside                        uint32 // requeued messages that are ready only for a pop with their tag; not in Ready
 	Dead                         uint32
 	Suspended                    uint32 // jobs that wait for one of their steps; not in Waiting
 	Kept                         uint64 // dead letters and copied messages below Start that a reset kept
@@ -333,7 +336,7 @@ func (t *Table) Position(slot uint32, queue uint16) Position {
 	p := Position{
 		Start: c.start, Next: c.next, Leased: c.leased, Waiting: c.requeued - c.suspended, Ahead: c.ahead, Suspended: c.suspended,
 		Settled: c.finished, Skipped: c.skipped, Unreadable: c.unreadable, Dropped: c.dropped,
-		Ready: c.ready.count + c.nUnseen, Unseen: c.nUnseen, Dead: c.nDead, Kept: c.keptByReset,
+		Ready: c.ready.count + c.nUnseen, Unseen: c.nUnseen, Aside: c.nAside, Dead: c.nDead, Kept: c.keptByReset,
 	}
 	if c.keys != 0 {
 		keys := t.cursorKeys.At(c.keys)

@@ -133,7 +133,10 @@ func (ls *leases) change(o *Request) {
 			if cause == protocol.CauseSuspended {
 				invisibleMs = ls.steps.SuspensionMs(&t.receipt)
 			}
-			if cause == protocol.CausePostponed && invisibleMs > 0 {
+			declines := cause == protocol.CausePostponed && invisibleMs > 0 && ls.planner.declinesTask(s.Slot, &t.receipt, nowMs)
+			if declines {
+				cause, invisibleMs = protocol.CauseUnseen, 0
+			} else if cause == protocol.CausePostponed && invisibleMs > 0 {
 				invisibleMs = ls.planner.postponementMs(rec.Sub, nowMs, invisibleMs, int64(g.Rules.MaxInvisibleMs))
 			}
 			c := ls.State.Leases.CheckChange(&t.receipt, lease.Change{
@@ -167,7 +170,7 @@ func (ls *leases) change(o *Request) {
 				if tracebacks != nil {
 					failure.Traceback = tracebacks[i]
 				}
-				if c.Entry.Kind != codec.ChangePostponed {
+				if c.Entry.Kind != codec.ChangePostponed && !declines {
 					ls.changeEnds(&s, rec.Sub, &c.Entry, failure)
 				} else if x.InvisibleMs > 0 { // clients release jobs by a postponement without a delay
 					ls.notePostponement(rec.Sub, &c.Entry, x.Reason, t.print)

@@ -117,12 +117,6 @@ func (dc *declarations) keepFilter(o *request.Request, r *protocol.KeepFilterReq
 	}
 }
 
-// postponesOtherTags reports whether a session has declared its tags, and so postpones a job with another.
-func (dc *declarations) postponesOtherTags(session uint64) bool {
-	c := dc.bySession[session]
-	return c != nil && len(c.Tags) > 0
-}
-
 // noteConsumersFilter stores that consumers have set the filter of a subscription.
 func (dc *declarations) noteConsumersFilter(sub *lease.Sub) {
 	dc.write(sub.Group, node.SmallRecordBytes, func() { dc.setFilterSource(sub.Group, sub.Topic, protocol.SourceWorkers) })

@@ -14,7 +14,7 @@ import (
 // The tag filter belongs to the subscription. Workers add the tags that they declare, and only SET_FILTER removes one.
 // Otherwise old and new workers would switch the filter back and forth during a deployment, and each switch would skip
 // messages permanently. A pop that asks for more tags than the filter allows gets the matching messages, and its consumer is
-// notified once. A pop may ask for fewer only if its session postpones the jobs with other tags.
+// notified once. A pop that asks for fewer leaves the other jobs waiting (othertags.go). An assigned group cannot do that.
 
 var errOtherFilter = request.Refusal(protocol.FilterConflict, 0,
 	"the group reads the topic with another tag filter; leasemq group filter changes it")
@@ -34,9 +34,9 @@ func (sb *subscriptions) fitsFilter(sessSlot uint32, sub *lease.Sub, asked []uin
 	if slices.Equal(have, asked) {
 		return true
 	}
-	if !slices.ContainsFunc(asked, func(tag uint64) bool { return !slices.Contains(have, tag) }) && len(asked) > 0 &&
-		sb.declarations.postponesOtherTags(sb.sessions.bySlot[sessSlot].id) {
-		return true
+	if len(asked) > 0 && !slices.ContainsFunc(asked, func(tag uint64) bool { return !slices.Contains(have, tag) }) {
+		g, _ := sb.State.Sessions.GroupByID(sub.Group)
+		return !g.Rules.Assigned
 	}
 	if len(have) == 0 || sb.IsUnsubscribed(sub.Slot) ||
 		len(asked) > 0 && slices.ContainsFunc(have, func(tag uint64) bool { return !slices.Contains(asked, tag) }) {

@@ -8,6 +8,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -125,6 +126,12 @@ func (ps *pops) repeat(w *Pop, nowMs int64) waitlist.Outcome {
 	g, _ := ps.State.Sessions.GroupByID(w.group)
 	res := &w.result
 	res.rows, res.terms, res.noted, res.checkpoints = res.rows[:0], res.terms[:0], false, nil
+	if w.isSelective { // a crash may have kept the grant, and lost the record that undid a part of it
+		need := journal.Need{Bytes: undoBytes(protocol.MaxPopMessages) + node.SmallRecordBytes, Extra: true}
+		if !ps.TryWrite(need, func(*journal.Tx) { ps.planner.undoOtherTags(w, w.repeats) }) {
+			return waitlist.LogFull
+		}
+	}
 	cold := false
 	table.EachOf(w.sessSlot, w.repeats, func(queue uint16, offset uint64, l lease.Granted) {
 		entry, ok := ps.EntryOf(ps.State.Topics.SlotOfQueue(w.topic, queue), offset)

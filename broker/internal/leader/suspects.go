@@ -26,6 +26,8 @@ type reservation struct {
 	session    uint64 // 0: none is reserved
 	conn       *Conn  // over which the session last popped the subscription
 	untilMs    int64  // lease clock at which the reservation ends unless the session pops the subscription again
+	// wants is pick.Terms.WantsSuspect for the session's pops.
+	wants func(queue uint16, offset uint64) bool
 }
 
 // planSuspectOrReserve is called while a suspect could start. It plans the suspect for w if the session may have it, and
@@ -61,6 +63,7 @@ func (pl *planner) reserve(w *Pop, eligible bool, nowMs int64) {
 	if r := &pl.reserved[i]; eligible && (r.session == 0 || r.session == w.session) {
 		timeoutMs := int64(pl.State.Sessions.SessionAt(w.sessSlot).TimeoutMs)
 		r.session, r.conn, r.untilMs = w.session, w.conn, max(w.dueMs, nowMs)+timeoutMs
+		r.wants = pl.wantsSuspect(w)
 	}
 }
 
@@ -85,8 +88,12 @@ func (pl *planner) reviewReservations(nowMs int64) {
 		live, lives := pl.State.Sessions.Live(r.session)
 		usable := r.session == 0 ||
 			lives && nowMs < r.untilMs && !pl.runsAlone(r.session) && !pl.runsAlone(r.conn.suspectHolder)
-		if usable && pl.subs.bySlot[r.sub].id == r.subID && pl.begin(r.sub, 0, 0, nowMs).SuspectWaits() {
-			return false
+		if usable && pl.subs.bySlot[r.sub].id == r.subID {
+			p := pl.begin(r.sub, 0, 0, nowMs)
+			p.WantsSuspect = r.wants
+			if p.SuspectWaits() {
+				return false
+			}
 		}
 		pl.waiting.Wake(r.sub)
 		if lives {

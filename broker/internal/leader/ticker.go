@@ -201,6 +201,7 @@ func (tk *ticker) runTimers(nowMs int64, first bool) (more bool) {
 		tk.Tx.NoteClocks()
 		tk.dead.DropExpired()
 		tk.planner.retryReservedPops()
+		tk.planner.retryAsideJobs()
 		tk.planner.wakeWithMemory()
 	}
 	more = tk.unsent.extendDue(nowMs) || tk.leases.expireLeases(nowMs)

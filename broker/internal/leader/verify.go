@@ -69,6 +69,7 @@ func (ld *Leader) CheckWaitingPops() error {
 				if ld.pullable(w) {
 					return fmt.Errorf("session %d waits beside messages of its queue %d", w.session, w.pull.queue)
 				}
+			case w.isSelective && ld.State.Leases.HasSuspects(w.sub): // another tag's suspect may be first in its key
 			case !searched:
 				searched = true
 				for q := range ld.State.Leases.Queues(uint32(slot)) {

@@ -67,7 +67,7 @@ func QueueFacts(pos *lease.Position, end, readyOfKeys uint64) holdup.Queue {
 	return holdup.Queue{
 		Leased:    int(pos.Leased),
 		Unsettled: int(pos.Leased + pos.Waiting),
-		Ready:     unread + int(pos.Ready) + int(readyOfKeys),
+		Ready:     unread + int(pos.Ready+pos.Aside) + int(readyOfKeys),
 		Blocked:   int(pos.Parked+pos.Returned) - int(readyOfKeys),
 		New:       unread + int(pos.Parked),
 		Unread:    unread,

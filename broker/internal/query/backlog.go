@@ -74,6 +74,7 @@ func (qs *Queries) firstWaiting(sub lease.Sub, q uint16, pos *lease.Position, en
 	}
 	leases.EachReady(sub.Slot, q, func(offset uint64) bool { add(offset); return false })
 	leases.EachUnseen(sub.Slot, q, func(offset uint64, _ bool) bool { add(offset); return false })
+	leases.EachAsideTag(sub.Slot, q, func(_, offset uint64) { add(offset) })
 	if pos.OpenKeys > 0 {
 		if offset, ok := leases.FirstOfOpen(sub.Slot, q); ok {
 			add(offset)

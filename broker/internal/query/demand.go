@@ -64,10 +64,12 @@ func (qs *Queries) demandOf(g *heartbeat.Group) uint64 {
 				laggingQueues++
 			}
 			jobs := node.QueueFacts(&pos, end, uint64(pos.Parked+pos.Returned)) // count applies the limits of the keys
-			starts := count.ofQueue(slot, uint16(q), queueSlot, &pos, uint64(facts.DemandRoom(jobs)))
+			room := uint64(facts.DemandRoom(jobs))
+			aside := min(uint64(pos.Aside), room) // their keys are not counted
+			starts := count.ofQueue(slot, uint16(q), queueSlot, &pos, room-aside)
 			sum.Leased += uint64(pos.Leased)
-			sum.Allowed += starts.Allowed
-			sum.Due += starts.Due
+			sum.Allowed += starts.Allowed + aside
+			sum.Due += starts.Due + aside
 		}
 	}
 	switch {

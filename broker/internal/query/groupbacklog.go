@@ -189,8 +189,8 @@ func (qs *Queries) subscriptionBacklog(slot uint32, keysLeft *int) (f GroupFigur
 		end := qs.endFor(slot, queueSlot, &pos)
 		fresh := end - pos.Next - uint64(pos.Ahead)
 		keysReady := qs.State.Leases.ReadyOfKeys(slot, uint16(q), keysLeft)
-		f.Ready += fresh + uint64(pos.Ready) + keysReady
-		f.BackingOff -= uint64(pos.Ready + pos.Returned)
+		f.Ready += fresh + uint64(pos.Ready+pos.Aside) + keysReady
+		f.BackingOff -= uint64(pos.Ready + pos.Aside + pos.Returned)
 		f.ForKeys += uint64(pos.Parked+pos.Returned) - keysReady
 		f.HeldKeys += uint64(pos.HeldKeys)
 		f.Settled += pos.Settled

@@ -8,6 +8,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/holdup"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/broker/internal/tasks"
 	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/internal/state/assign"
 	"github.com/leasemq/leasemq/internal/storage/retention"
@@ -44,6 +45,8 @@ type Leader interface {
 	Kept() *retention.KeptLog
 	// AddFacts adds the leader's part to the facts of the subscription in a slot.
 	AddFacts(facts *holdup.Subscription, slot uint32, nowMs int64)
+	// AppendUnwantedTags appends the tags whose jobs wait for a worker that has them, of one group or, with 0, of all.
+	AppendUnwantedTags(list []tasks.Unwanted, group uint32) []tasks.Unwanted
 	// AddStats adds the leader's metrics.
 	AddStats(add func(name string, value uint64))
 }
@@ -51,13 +54,14 @@ type Leader interface {
 // standby is the Leader of a node that does not lead.
 type standby struct{}
 
-func (standby) Progress(uint64, uint64, uint16, uint64, int64) (string, uint64) { return "", 0 }
-func (standby) EndIfLate(state.MessageName) []uint32                            { return nil }
-func (standby) SessionWork(uint32) (uint64, int64, bool)                        { return 0, 0, false }
-func (standby) MoveLeftMs(assign.Name, uint16) uint32                           { return 0 }
-func (standby) Kept() *retention.KeptLog                                        { return nil }
-func (standby) AddFacts(*holdup.Subscription, uint32, int64)                    {}
-func (standby) AddStats(func(string, uint64))                                   {}
+func (standby) Progress(uint64, uint64, uint16, uint64, int64) (string, uint64)  { return "", 0 }
+func (standby) EndIfLate(state.MessageName) []uint32                             { return nil }
+func (standby) SessionWork(uint32) (uint64, int64, bool)                         { return 0, 0, false }
+func (standby) MoveLeftMs(assign.Name, uint16) uint32                            { return 0 }
+func (standby) Kept() *retention.KeptLog                                         { return nil }
+func (standby) AddFacts(*holdup.Subscription, uint32, int64)                     {}
+func (standby) AppendUnwantedTags(l []tasks.Unwanted, _ uint32) []tasks.Unwanted { return l }
+func (standby) AddStats(func(string, uint64))                                    {}
 
 // New returns the queries of a node. frontStats and networkStats contribute to STATS.
 func New(r *node.Reader, frontStats func(add func(string, uint64)), networkStats func() []protocol.Stat) *Queries {

@@ -7,6 +7,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/broker/internal/tasks"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/internal/state/access"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -63,6 +64,7 @@ func (l *taskList) answer() *protocol.ListTasksAnswer {
 			}
 		}
 	}
+	l.addUnwanted(a.NowMs)
 	if l.r.Census {
 		a.AtLeast = l.addCensus()
 	}
@@ -95,6 +97,46 @@ func (l *taskList) answer() *protocol.ListTasksAnswer {
 // isTroubled reports whether a task has failed recently, or has recently had a job that no worker knows.
 func isTroubled(x *protocol.TaskRow, nowMs uint64) bool {
 	return x.FailedMs+troubleMs > nowMs || x.Flags&protocol.TaskUnknown != 0 && x.PostponedMs+troubleMs > nowMs
+}
+
+// unwantedTag is a tasks.Unwanted with its text.
+type unwantedTag struct {
+	tasks.Unwanted
+	name string
+}
+
+// unwantedTags returns up to maxCensusNames tags of each subscription whose jobs wait for a worker that has them. group is 0
+// for all groups. It takes the lock, and reads the log.
+func (qs *Queries) unwantedTags(group uint32) (tags []unwantedTag) {
+	qs.Lock()
+	list := qs.leader.AppendUnwantedTags(nil, group)
+	qs.Unlock()
+	slices.SortFunc(list, func(a, b tasks.Unwanted) int { return cmp.Compare(a.Hash, b.Hash) })
+	named := map[tasks.Key]int{}
+	for _, x := range list {
+		if named[x.Key]++; named[x.Key] > maxCensusNames {
+			continue
+		}
+		if name := qs.ReadTag(state.MessageName{Topic: x.Topic, Queue: x.Queue, Offset: x.Offset}); len(name) > 0 || x.Hash == 0 {
+			tags = append(tags, unwantedTag{x, string(name)})
+		}
+	}
+	return tags
+}
+
+// addUnwanted marks the tags whose jobs wait for a worker as unknown, and as postponed at this moment.
+func (l *taskList) addUnwanted(nowMs uint64) {
+	for _, tag := range l.qs.unwantedTags(l.group) {
+		i := slices.IndexFunc(l.rows, func(x taskRow) bool {
+			return x.key == tag.Key && x.Hash == tag.Hash && x.Flags&protocol.TaskOther == 0
+		})
+		if i < 0 {
+			i, l.rows = len(l.rows), append(l.rows, taskRow{key: tag.Key})
+		}
+		x := &l.rows[i]
+		x.Hash, x.Tag, x.PostponedMs = tag.Hash, tag.name, nowMs
+		x.Flags |= protocol.TaskUnknown
+	}
 }
 
 // addCensus adds the numbers of jobs to the rows, and a row for each task that has jobs but no row.
@@ -205,10 +247,32 @@ func (qs *Queries) MeasureTasks(match func(group string) bool) (list []TaskMeasu
 	return list
 }
 
+// UnwantedTag is a tag whose jobs wait because no running worker of their group has it.
+type UnwantedTag struct {
+	Group, Topic string
+	Tag          string // empty for the tags that are neither in the group's filter nor declared as a task, which senders choose
+}
+
+// UnwantedTags returns those tags for the groups that match, each once. It takes the lock.
+func (qs *Queries) UnwantedTags(match func(group string) bool) (list []UnwantedTag) {
+	for _, tag := range qs.unwantedTags(0) {
+		sub := qs.describeKey(tag.Key)
+		x := UnwantedTag{Group: sub.group, Topic: sub.topic}
+		if sub.hasFilter || qs.Tasks.IsDeclared(tag.Key, tag.Hash) {
+			x.Tag = tag.name
+		}
+		if sub.group != "" && match(sub.group) && !slices.Contains(list, x) {
+			list = append(list, x)
+		}
+	}
+	return list
+}
+
 // taskSubscription describes a tasks.Key. Its names are empty if the group or the topic was deleted.
 type taskSubscription struct {
 	group, topic string
 	allDeclared  bool // see tasks.Table.AllHaveDeclared
+	hasFilter    bool
 }
 
 // describeKey takes the lock.
@@ -220,5 +284,9 @@ func (qs *Queries) describeKey(key tasks.Key) taskSubscription {
 	if !hasGroup || !hasTopic {
 		return taskSubscription{}
 	}
-	return taskSubscription{qs.State.Sessions.GroupName(g.ID), qs.State.Topics.Name(slot), qs.Tasks.AllHaveDeclared(g.ID, g.Live)}
+	sub, subscribed := qs.State.Leases.Find(key.Group, key.Topic)
+	return taskSubscription{
+		group: qs.State.Sessions.GroupName(g.ID), topic: qs.State.Topics.Name(slot),
+		allDeclared: qs.Tasks.AllHaveDeclared(g.ID, g.Live), hasFilter: subscribed && len(qs.State.Leases.Filter(sub.Slot)) > 0,
+	}
 }

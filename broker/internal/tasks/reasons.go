@@ -48,3 +48,9 @@ func (rs *Reasons) Of(sub uint32, queue uint16, offset, token uint64) Reason {
 	}
 	return Reason{}
 }
+
+// Newest returns why a job was last postponed, or the zero value if that is unknown.
+func (rs *Reasons) Newest(sub uint32, queue uint16, offset uint64) Reason {
+	r, _ := rs.byJob.Peek(jobKey{sub, queue, offset})
+	return r
+}

@@ -70,6 +70,8 @@ type Terms struct {
 	// IdleKeysLast is how many jobs at the end of a full answer must each be the only leased job of their key. It
 	// needs Fair.
 	IdleKeysLast int
+	// WantsSuspect, if not nil, reports whether a suspect has a tag that the pop asks for. The plan ignores any other.
+	WantsSuspect func(queue uint16, offset uint64) bool
 }
 
 // RecordSize bounds one grant record, and with it the work in one hold of the journal lock.

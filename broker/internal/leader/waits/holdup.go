@@ -21,9 +21,21 @@ func (ws *Waits) explain(w *wait, d *draft, sub *lease.Sub, nowMs int64) {
 		d.Holdup = protocol.WaitNotSubscribed
 	case due:
 		ws.explainDue(w, d, sub, nowMs)
+		if w.tasks && (d.Holdup == 0 || d.Holdup == protocol.WaitBusy) {
+			ws.explainDeclined(w, d, sub)
+		}
 	case d.State == protocol.JobRetrying && w.tasks:
 		if l := ws.State.Leases.Look(sub.Slot, w.found.Queue, w.found.Offset); l.After == lease.CausePostponed {
 			d.Holdup, d.Error = protocol.WaitPostponed, ws.Reasons.Of(sub.ID, w.found.Queue, w.found.Offset, l.Token).Text
+		}
+	}
+}
+
+// explainDeclined adds the reason for which a worker has left the job to others, if the job is set aside.
+func (ws *Waits) explainDeclined(w *wait, d *draft, sub *lease.Sub) {
+	if ws.State.Leases.IsAside(sub.Slot, w.found.Queue, w.found.Offset) {
+		if reason := ws.Reasons.Newest(sub.ID, w.found.Queue, w.found.Offset); reason.Text != "" {
+			d.Holdup, d.Error = protocol.WaitPostponed, reason.Text
 		}
 	}
 }

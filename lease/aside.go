@@ -1,0 +1,227 @@
+package lease
+
+import (
+	linked "container/list"
+	"iter"
+	"maps"
+	"slices"
+)
+
+// The consumers of one group may ask for different tags. A ready message that a pop has met and does not want is set
+// aside: it leaves the lists from which pops choose, so that it costs the later pops nothing. A pop that wants its tag has
+// some of those messages offered for the time of its plan.
+//
+// All of this is derived state. Only a message that keeps its place (entry.inPlace) is set aside, so a snapshot or a replay
+// makes it ready again. In an ordered group it blocks its key, as a retrying message does.
+
+// asideSet holds the messages of one subscription that are set aside.
+type asideSet struct {
+	byTag   map[uint64]map[uint16]*linked.List // by tag and queue: the *asideLine whose turn is next comes first
+	lines   map[asideName]*asideLine
+	byEntry map[uint32]asideMessage
+}
+
+type asideName struct {
+	tag      uint64
+	keyQueue uint32 // 0 for the messages whose key is not known
+	queue    uint16
+}
+
+// asideLine holds the messages of one tag, queue and key. Keys take turns, so that neither a busy key nor one with many
+// messages holds up the others.
+type asideLine struct {
+	name    asideName
+	entries linked.List // of uint32, oldest first
+	turn    *linked.Element
+}
+
+type asideMessage struct {
+	line  *asideLine
+	place *linked.Element
+}
+
+// SetAside sets a message with a tag hash aside, if it is ready after a grant that was undone.
+func (t *Table) SetAside(slot uint32, queue uint16, offset, tag uint64) {
+	i, e := t.lookup(slot, queue, offset)
+	if e == nil || !e.inPlace() || !e.ready {
+		return
+	}
+	set := t.aside[slot]
+	if set == nil {
+		set = &asideSet{
+			byTag: map[uint64]map[uint16]*linked.List{}, lines: map[asideName]*asideLine{}, byEntry: map[uint32]asideMessage{},
+		}
+		if t.aside == nil {
+			t.aside = map[uint32]*asideSet{}
+		}
+		t.aside[slot] = set
+	}
+	line := set.ensureLine(asideName{tag, t.keyQueueOf(i), queue})
+	set.byEntry[i] = asideMessage{line, line.entries.PushBack(i)}
+	t.cursors.Mut(e.cursor).nAside++
+	t.makeUnready(i)
+}
+
+func (s *asideSet) ensureLine(name asideName) *asideLine {
+	if line := s.lines[name]; line != nil {
+		return line
+	}
+	if s.byTag[name.tag] == nil {
+		s.byTag[name.tag] = map[uint16]*linked.List{}
+	}
+	queues := s.byTag[name.tag]
+	if queues[name.queue] == nil {
+		queues[name.queue] = linked.New()
+	}
+	line := &asideLine{name: name}
+	line.turn, s.lines[name] = queues[name.queue].PushBack(line), line
+	return line
+}
+
+// makeUnready undoes makeReady.
+func (t *Table) makeUnready(i uint32) {
+	t.leaveReady(t.cursors.Mut(t.entries.At(i).cursor), i)
+	if l := t.keyQueueOf(i); l != 0 {
+		t.refreshKey(t.keyQueues.At(l).key)
+	}
+}
+
+// leaveAside forgets that entry i of cursor c is set aside, if it is. Its key has had its turn.
+func (t *Table) leaveAside(c *cursor, i uint32) {
+	if c.nAside == 0 {
+		return
+	}
+	set := t.aside[c.sub]
+	m, ok := set.byEntry[i]
+	if !ok {
+		return
+	}
+	c.nAside--
+	delete(set.byEntry, i)
+	name := m.line.name
+	turns := set.byTag[name.tag][name.queue]
+	m.line.entries.Remove(m.place)
+	if m.line.entries.Len() > 0 {
+		turns.MoveToBack(m.line.turn)
+		return
+	}
+	turns.Remove(m.line.turn)
+	delete(set.lines, name)
+	if turns.Len() == 0 {
+		delete(set.byTag[name.tag], name.queue)
+	}
+	if len(set.byTag[name.tag]) == 0 {
+		delete(set.byTag, name.tag)
+	}
+	if len(set.byTag) == 0 {
+		delete(t.aside, c.sub)
+	}
+}
+
+// endAside makes all messages of a subscription that are set aside ready again.
+func (t *Table) endAside(slot uint32) {
+	set := t.aside[slot]
+	if set == nil {
+		return
+	}
+	delete(t.aside, slot)
+	for _, line := range set.lines {
+		for at := line.entries.Front(); at != nil; at = at.Next() {
+			i := at.Value.(uint32)
+			t.cursors.Mut(t.entries.At(i).cursor).nAside--
+			t.makeReady(i)
+		}
+	}
+}
+
+// Offer says which of the messages that are set aside a pop may choose from.
+type Offer struct {
+	Wants   func(tag uint64) bool
+	Most    int                // for each tag and queue, roughly
+	NowMs   int64              // fine reading of the lease clock
+	OnQueue func(queue uint16) // is called for a queue with offered messages, in place of Table.OnReady
+	OnBusy  func()             // is called if a wanted message is left out because its key may not start one
+}
+
+// OfferAside makes some of the messages that are set aside ready while plan runs.
+func (t *Table) OfferAside(slot uint32, o Offer, plan func()) {
+	set, onReady := t.aside[slot], t.OnReady
+	if set == nil {
+		plan()
+		return
+	}
+	t.OnReady = nil
+	var ready []uint32
+	for _, tag := range slices.Sorted(maps.Keys(set.byTag)) {
+		if !o.Wants(tag) {
+			continue
+		}
+		for queue, turns := range set.byTag[tag] {
+			had := len(ready)
+			if ready = t.offerLines(ready, turns, &o); len(ready) > had {
+				o.OnQueue(queue)
+			}
+		}
+	}
+	for _, i := range slices.Backward(ready) { // their keys have just opened, and would otherwise come after all others
+		t.goFirst(t.keyQueueOf(i))
+	}
+	t.OnReady = onReady
+	plan()
+	for _, i := range ready {
+		if _, isLeft := set.byEntry[i]; isLeft && t.aside[slot] == set && t.entries.At(i).ready {
+			t.makeUnready(i)
+		}
+	}
+}
+
+// offerLines makes about o.Most messages of some lines ready, an equal share of each, and appends their entries to ready.
+func (t *Table) offerLines(ready []uint32, turns *linked.List, o *Offer) []uint32 {
+	share, end := (o.Most+turns.Len()-1)/turns.Len(), len(ready)+o.Most
+	for turn := turns.Front(); turn != nil && len(ready) < end; turn = turn.Next() {
+		at := turn.Value.(*asideLine).entries.Front()
+		for n := 0; at != nil && n < share; n, at = n+1, at.Next() {
+			i := at.Value.(uint32)
+			t.makeReady(i) // first, because a message that is not ready leaves an ordered key no room
+			if l := t.keyQueueOf(i); l != 0 {
+				if room, _ := t.roomOfKey(t.keyQueues.At(l).key, o.NowMs); room <= uint32(n) {
+					o.OnBusy()
+					t.makeUnready(i)
+					break
+				}
+			}
+			ready = append(ready, i)
+		}
+	}
+	return ready
+}
+
+// HasAside reports whether any message of a subscription is set aside.
+func (t *Table) HasAside(slot uint32) bool { return len(t.aside) > 0 && t.aside[slot] != nil }
+
+// SubsWithAside returns the slots of the subscriptions that have messages set aside, in no particular order.
+func (t *Table) SubsWithAside() iter.Seq[uint32] { return maps.Keys(t.aside) }
+
+// IsAside reports whether a message is set aside.
+func (t *Table) IsAside(slot uint32, queue uint16, offset uint64) bool {
+	i, e := t.lookup(slot, queue, offset)
+	return e != nil && t.isAside(slot, i)
+}
+
+func (t *Table) isAside(slot, i uint32) bool {
+	set := t.aside[slot]
+	return set != nil && set.byEntry[i].line != nil
+}
+
+// EachAsideTag calls visit for each tag that has messages set aside in a queue, with the offset of the one that is next.
+func (t *Table) EachAsideTag(slot uint32, queue uint16, visit func(tag, offset uint64)) {
+	if t.cursors.At(t.queues[slot][queue]).nAside == 0 {
+		return
+	}
+	for tag, queues := range t.aside[slot].byTag {
+		if turns := queues[queue]; turns != nil {
+			i := turns.Front().Value.(*asideLine).entries.Front().Value.(uint32)
+			visit(tag, t.entries.At(i).offset)
+		}
+	}
+}
