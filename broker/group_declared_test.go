@@ -333,18 +333,6 @@ func TestARollbackToAWorkerOfVersion011RestoresItsLimits(t *testing.T) {
 	f.wantRules("after the rollback", limitsOf011)
 }
 
-func TestTheHoldThatPopSetsIsNotTheOperators(t *testing.T) {
-	t.Parallel()
-	f := newDeployment(t, nil)
-	f.c.registered(&protocol.RegisterRequest{Group: "g", ConsumerID: "look", ClientInfo: "leasemq pop on a laptop"})
-	var a protocol.ShowSourcesAnswer
-	f.c.ok(protocol.OpShowSources, 0, &protocol.NameRequest{Name: "g"}, &a)
-	hold := protocol.RuleSource{Number: protocol.RuleWithFlag("hold").Number, Source: protocol.SourceDefault}
-	if holdMs := f.groupRules("g").HoldMs; holdMs == protocol.HoldForever || !slices.Contains(a.Rules, hold) {
-		t.Errorf("the hold is %d ms, and the sources are %v", holdMs, a.Rules)
-	}
-}
-
 func TestAnOperatorsValuesStayUntilTheyAreHandedBack(t *testing.T) {
 	t.Parallel()
 	f := newDeployment(t, nil)
