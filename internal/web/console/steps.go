@@ -12,6 +12,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/summary"
+	"github.com/leasemq/leasemq/internal/text/repair"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -133,13 +134,14 @@ func (a *stepsAnswer) findFailure(steps, children []stepRow, lastError string) {
 	}
 	a.Failure = &steps[i]
 	// The worker knows the remedy. But a child can be dropped later, and the error of a dead child has its own advice.
-	a.FromStep = strings.Contains(lastError, "dlq retry --from-step")
+	advice := repair.Read(lastError)
+	a.FromStep = advice.FromStep
 	for _, c := range children {
 		if c.Step == a.Failure.Step && c.Unhandled {
 			if a.FromStep = c.State != string(client.EndingDead); a.FromStep {
 				break
 			}
-			a.ChildFirst = strings.Contains(lastError, "repair the child ")
+			a.ChildFirst = advice.ChildFirst
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/text/repair"
 )
 
 // Call is one call of a step by a Go handler.
@@ -70,7 +71,7 @@ func (c *Call) checkRepeatable() error {
 		return c.checkNothingOvertaken()
 	case c.parent == nil && c.stepCtx.Done() != c.ctx.Done() && c.hasUnreachedReaction():
 		return c.stopLocked(mistake("step %q cannot begin, because 0.11 may have cancelled its branch after a failure: "+
-			"finish the job by hand, or use dlq retry --from-step", clip(c.name, maxNameBytes)))
+			"finish the job by hand, or use %s", clip(c.name, maxNameBytes), repair.FromStepCommand))
 	}
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/errtree"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
+	"github.com/leasemq/leasemq/internal/text/repair"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -326,11 +327,6 @@ func (f *failure) usesJobsRetries() bool { return f.kind == unsavedRun || f.isSa
 func (f *failure) isUnstored() bool { return f.kind == finalRun && f.changes != nil }
 
 const (
-	retryAdvice    = "resume the job with dlq retry"
-	fromStepAdvice = retryAdvice + " --from-step"
-	signalAdvice   = "send the signal again, and " + retryAdvice
-	childAdvice    = "repair the child "
-
 	keptTimeOutAdvice = "%v; dlq retry keeps the timeout of step %q: to wait again, add --from-step"
 
 	// The broker keeps 255 bytes of an error, which include its place in the code.
@@ -344,20 +340,20 @@ func (f *failure) advise(outcome error, followers []string, isRejected bool) err
 	if f.kind == timedOutStep {
 		what = fmt.Sprintf("step %q timed out", clip(f.step, maxNameBytes))
 	}
-	fromThisStep := fromStepAdvice
+	fromThisStep := repair.FromStep
 	if len(f.step) <= maxNameBytes {
 		fromThisStep += " " + strconv.Quote(f.step)
 	}
-	reason, advice := outcome.Error(), retryAdvice
+	reason, advice := outcome.Error(), repair.Retry
 	switch {
 	case followers != nil:
-		advice = fmt.Sprintf("%s and %s followed: %s", what, listSteps(followers), fromStepAdvice)
+		advice = fmt.Sprintf("%s and %s followed: %s", what, listSteps(followers), repair.FromStep)
 	case f.kind == unsavedRun:
 		return outcome
 	case f.kind == deadChildren && f.child != client.MessageID{}:
 		reason, _, _ = strings.Cut(reason, "; ") // the child's own advice would be wrong for this job
-		advice = fmt.Sprintf("%s%s first, and then %s", childAdvice, f.child, retryAdvice)
-	case f.kind == deadChildren && strings.Contains(reason, retryAdvice):
+		advice = fmt.Sprintf("%s%s first, and then %s", repair.ChildFirst, f.child, repair.Retry)
+	case f.kind == deadChildren && repair.Read(reason).Retry:
 		return outcome
 	case f.kind == deadChildren, f.isUnstored() && isRejected:
 	case !f.escaped || !isRejected:
@@ -365,17 +361,12 @@ func (f *failure) advise(outcome error, followers []string, isRejected bool) err
 	case f.kind == goneChildren:
 		advice = fromThisStep
 	case f.kind == misfitSignal:
-		advice = signalAdvice
+		advice = repair.SignalAgain
 	}
-	if f.escaped && advice != retryAdvice { // an operator would not guess this remedy
+	if f.escaped && advice != repair.Retry { // an operator would not guess this remedy
 		reason = clip(reason, max(maxAdvisedBytes-len(advice), minReasonBytes))
 	}
 	return &advisedError{outcome, reason + "; " + advice}
-}
-
-// needsRepair reports whether the error of a dead child advises more than a retry.
-func needsRepair(reason string) bool {
-	return strings.Contains(reason, fromStepAdvice) || strings.Contains(reason, signalAdvice) || strings.Contains(reason, childAdvice)
 }
 
 func listSteps(names []string) string {

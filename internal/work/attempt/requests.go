@@ -11,6 +11,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
+	"github.com/leasemq/leasemq/internal/text/repair"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -111,7 +112,7 @@ func (a *Attempt) checkNotLost(s *savedStep) error {
 }
 
 func lost(what string, s *client.Step) error {
-	return mistake("%s is lost: %s; %s", what, clip(string(s.Value), minReasonBytes), fromStepAdvice)
+	return mistake("%s is lost: %s; %s", what, clip(string(s.Value), minReasonBytes), repair.FromStep)
 }
 
 // tryChange applies changes without which the job is still safe.

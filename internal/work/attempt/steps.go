@@ -9,6 +9,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
+	"github.com/leasemq/leasemq/internal/text/repair"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -215,7 +216,7 @@ func (b *Branch) Gather(name string, children []Child, timeout time.Duration) (e
 			f.changes = append(f.changes, plumbing.StepChange{Op: protocol.CloseChild, Name: name, Key: c.Key, Value: x.Value})
 			if x.Ending != client.EndingDead {
 				f.kind = goneChildren
-			} else if needsRepair(string(x.Value)) {
+			} else if repair.Read(string(x.Value)).NeedsMoreThanRetry() {
 				f.child = x.ID
 			}
 		case client.StepClosed:
