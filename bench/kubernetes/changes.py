@@ -70,6 +70,7 @@ def _replace_password(broker: Namespace, password: str) -> None:
 
 def _expect_job(broker: Namespace, password: str, group: str) -> None:
     expect(broker.password() == password, "the password has changed")
+    broker.leasemq("group", "create", group)
     got = broker.leasemq("pop", "--topic=kept", f"--group={group}", "--until-empty").split()
     expect(got == ["job"], f"the topic has {got}")
 

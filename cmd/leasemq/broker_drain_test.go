@@ -38,7 +38,7 @@ func TestDrainWaitsForWhatIsHeld(t *testing.T) {
 		}()
 		awaitDrain(t, c)
 		at(t, b, "sent\n", "send", "--topic", "t")
-		if r := at(t, b, "", "pop", "--group", "other", "--topic", "t"); r.stdout != "" || !strings.Contains(r.stderr, "is draining and delivers no messages") {
+		if r := at(t, b, "", "pop", "--group", "other", "--create", "--topic", "t"); r.stdout != "" || !strings.Contains(r.stderr, "is draining and delivers no messages") {
 			t.Errorf("a broker that is drained gives out %q, %s", r.stdout, r.stderr)
 		}
 		select {

@@ -362,7 +362,7 @@ func TestEscapeCodesDoNotReachTheTerminal(t *testing.T) {
 	at(t, b, "", "group", "key", "g", codes, "--rate", "5")
 
 	for command, want := range map[string]string{
-		"peek --topic t": shown, "pop --topic t --group other": shown, "delay list --topic t": shown,
+		"peek --topic t": shown, "pop --topic t --group other --create": shown, "delay list --topic t": shown,
 		"dlq list": "[2J", "dlq list --all": shown, "dlq show --group g " + id: shown, "lease list": shown,
 		"session list": shown, "group show g": shown, "group keys g": shown, "message show " + id: shown,
 		"actions": `\x1b`, "top --once --group g": "g", "peek --topic t -o json": `\u001b`,

@@ -90,7 +90,7 @@ func TestWrongCommandLines(t *testing.T) {
 			{"actions --max 0", "--max 0: at least 1"},
 			{"lease list --group g --max -1", "--max -1: at least 1"},
 			{"pop --topic t --group g --invisible 7h", "limit"},
-			{"pop --topic t --group g --tag " + long, "limit 255"},
+			{"pop --topic t --group g --create --tag " + long, "limit 255"},
 			{"peek --topic t --max 0", "--max 0: 1 to 256"},
 			{"peek --topic t --max 300", "--max 300: 1 to 256"},
 			{"peek --topic t --queue 9", "no queue 9"},

@@ -20,7 +20,7 @@ import (
 // popJobs returns the bodies of the messages that a group gets of the topic jobs, separated by spaces.
 func popJobs(t *testing.T, b *simulatedBroker, group string) string {
 	t.Helper()
-	return strings.Join(strings.Fields(commandLine(t, b, "pop --topic jobs --until-empty --group "+group).stdout), " ")
+	return strings.Join(strings.Fields(commandLine(t, b, "pop --topic jobs --create --until-empty --group "+group).stdout), " ")
 }
 
 func TestGroupIsBoundBeforeItsFirstPop(t *testing.T) {
@@ -204,7 +204,7 @@ func TestGroupsAreMoved(t *testing.T) {
 		at(t, b, "", "send", "--topic", "jobs", "--tag", "b", "two")
 		pop := func(args ...string) string {
 			t.Helper()
-			out := at(t, b, "", append([]string{"pop", "--topic", "jobs", "--until-empty", "--group"}, args...)...).stdout
+			out := at(t, b, "", append([]string{"pop", "--topic", "jobs", "--create", "--until-empty", "--group"}, args...)...).stdout
 			return strings.Join(strings.Fields(out), " ")
 		}
 		for _, x := range []struct{ args, want string }{
@@ -273,7 +273,7 @@ func TestFilterIsCheckedAndShown(t *testing.T) {
 			}
 		}
 		at(t, b, "", "send", "--topic", "t", "--tag", "paid", "x")
-		if r := at(t, b, "", "pop", "--topic", "t", "--group", "g", "--tag", "paid, refund"); !strings.Contains(r.stderr, "with commas") {
+		if r := at(t, b, "", "pop", "--topic", "t", "--group", "g", "--tag", "paid, refund", "--create"); !strings.Contains(r.stderr, "with commas") {
 			t.Errorf("pop does not warn: %+v", r)
 		}
 		for _, tag := range []string{"paid, refund", "*", "paid || refund", "paid|refund", "order.*", ""} {

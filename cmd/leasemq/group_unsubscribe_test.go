@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/testing/crashfs"
 	"github.com/leasemq/leasemq/mmaplog"
 )
@@ -163,34 +162,6 @@ func TestCommandInTheErrorOfASendFreesAFullDisk(t *testing.T) {
 		}
 		if got := strings.Fields(run("", "pop --topic mails --group mailer --until-empty")); len(got) != 3 {
 			t.Errorf("another group got %q of its 3 jobs", got)
-		}
-	})
-}
-
-func TestOnlyPopGivesANewGroupAHold(t *testing.T) {
-	simulate(t, func(t *testing.T) {
-		b := newBroker(t)
-		at(t, b, "", "group", "create", "created")
-		for group, holdMs := range map[string]string{"created": "-1", "popped": "604800001"} {
-			said := at(t, b, "", "pop", "--topic", "jobs", "--group", group).stderr
-			if strings.Contains(said, "--hold forever") != (group == "popped") {
-				t.Errorf("pop with the group %s says %q", group, said)
-			}
-			if shown := at(t, b, "", "group", "show", "-o", "json", group).stdout; !strings.Contains(shown, `"hold_ms":`+holdMs) {
-				t.Errorf("group %s: %s", group, shown)
-			}
-		}
-		if shown := at(t, b, "", "group", "show", "popped").stdout; !strings.Contains(shown, "168h, until a worker joins") {
-			t.Errorf("the group that pop has created is shown as:\n%s", shown)
-		}
-		isHeld := func() bool {
-			return strings.Contains(at(t, b, "", "group", "show", "-o", "json", "popped").stdout, `"hold_ms":604800001`)
-		}
-		if at(t, b, "", "pop", "--topic", "jobs", "--group", "popped"); !isHeld() {
-			t.Error("another pop has removed the hold")
-		}
-		if _, err := dial(t, b).Register(t.Context(), "popped", client.RegisterOptions{ClientInfo: "a worker"}); err != nil || isHeld() {
-			t.Errorf("a worker's session has not removed the hold: %v", err)
 		}
 	})
 }

@@ -76,7 +76,7 @@ func TestALogIsLookedIntoCheckedAndRepaired(t *testing.T) {
 	}
 	// and the broker starts with what lay before; the rest can still be looked at.
 	b = startBroker(t, b.Dir, b.Addr)
-	if r := at(t, b, "", "pop", "--topic", "lines", "--group", "others", "--until-empty"); r.stdout != "a\nb\n" {
+	if r := at(t, b, "", "pop", "--topic", "lines", "--group", "others", "--create", "--until-empty"); r.stdout != "a\nb\n" {
 		t.Errorf("there is %q", r.stdout)
 	}
 	aside := log(exitOK, "dump", "--aside", "--type", "MESSAGE", "--offset", "3-4", "--body")

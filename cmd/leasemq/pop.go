@@ -31,6 +31,7 @@ type popFlags struct {
 	max              int
 	untilEmpty       bool
 	noAck            bool
+	create           bool
 	invisible, await time.Duration
 	tags             []string
 	from             position
@@ -61,10 +62,14 @@ line is a JSON object with all fields of one message; a body that is not UTF-8 i
 a terminal, control characters other than newline and tab are escaped, as in \x1b; a pipe or a file
 receives the bytes unchanged.
 
-The command creates the group and the topic if they do not exist, and reports this on standard
-error. A new group starts at the oldest message unless you pass --from. The group keeps its
-positions and rules after the command exits. Until a worker joins it, a new group has a --hold of
-seven days. After that time without a consumer, it keeps no jobs in a topic that another group reads.`,
+The command creates a missing topic, and the first group of a topic, and reports this on standard
+error. That group is provisional: after seven days without a consumer, it can lose its jobs in a
+topic that another group also reads. The command reports such a loss. The group becomes an ordinary
+one when a worker joins it, or with --create.
+
+Any other new group needs --create, which makes an ordinary group. So do --tag and --from if the
+group does not read the topic yet, because the skipped messages count as finished. An ordinary group
+keeps its unfinished jobs, and so their disk space, until you delete it.`,
 		Args: noArguments,
 		RunE: a.does(func(ctx context.Context, _ []string) error { return a.runPop(ctx, &f) }),
 	}
@@ -75,6 +80,7 @@ seven days. After that time without a consumer, it keeps no jobs in a topic that
 	flags.BoolVar(&f.untilEmpty, "until-empty", false, "keep popping until no message is ready")
 	flags.BoolVar(&f.noAck, "no-ack", false,
 		"release the messages after printing them; each delivery still counts as an attempt")
+	flags.BoolVar(&f.create, "create", false, "create the group as an ordinary one, or make a provisional group ordinary")
 	durationVar(flags, &f.invisible, "invisible", 0, "length of the lease (default: the group's)")
 	durationVar(flags, &f.await, "await", 0, "how long to wait for a message when none is ready")
 	flags.StringSliceVar(&f.tags, "tag", nil,
@@ -173,23 +179,6 @@ func (a *app) runPop(ctx context.Context, f *popFlags) error {
 		return a.noBroker(context.Cause(loggedIn))
 	}
 	return err
-}
-
-// register opens a session, and creates the group if it is missing.
-func (a *app) register(ctx context.Context, c *client.Client, f *popFlags) (*client.Session, error) {
-	ctx, cancel := context.WithTimeout(ctx, a.timeout)
-	defer cancel()
-	s, err := c.Register(ctx, f.group, client.RegisterOptions{})
-	if errors.Is(err, client.ErrGroupNotFound) {
-		group := newGroup(ctx, c, f.group, f.from.typed)
-		s, err = c.Register(ctx, f.group, client.RegisterOptions{Create: true}) // the broker sets the hold
-		a.noteFirstUse(group, err)
-		if err == nil {
-			a.note("leasemq: after 7 days without a consumer, the group can lose its jobs in topics that other groups read; "+
-				"to keep them, start its worker or run: leasemq group update %s --hold forever", f.group)
-		}
-	}
-	return s, err
 }
 
 func (p *popping) run(ctx context.Context) error {

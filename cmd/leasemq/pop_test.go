@@ -55,7 +55,7 @@ func TestTextComesBackInOrderAfterKill(t *testing.T) {
 	if again.stdout != "" || !strings.HasPrefix(again.stderr, "0 messages; nothing more is ready, 0 are leased, 0 are retrying") {
 		t.Errorf("a second pop gave %q, and says %q", again.stdout, again.stderr)
 	}
-	if other := at(t, b, "", "pop", "--topic", "lines", "--group", "other", "--until-empty"); other.stdout != text+"\n" {
+	if other := at(t, b, "", "pop", "--topic", "lines", "--group", "other", "--create", "--until-empty"); other.stdout != text+"\n" {
 		t.Error("another group does not see every message")
 	}
 }
@@ -136,7 +136,7 @@ func TestMessagesAsJSONComeBackWhole(t *testing.T) {
 		if third["body"] != "" {
 			t.Errorf("an empty message came as %v", third)
 		}
-		if red := at(t, b, "", "pop", "--topic", "t", "--group", "reds", "--tag", "red", "--until-empty"); red.stdout != "two\nlines <&>\n" {
+		if red := at(t, b, "", "pop", "--topic", "t", "--group", "reds", "--create", "--tag", "red", "--until-empty"); red.stdout != "two\nlines <&>\n" {
 			t.Errorf("the filter gave %q", red.stdout)
 		}
 		peeked := at(t, b, "", "peek", "--topic", "t", "--offset", "1", "--max", "1", "-o", "json")
@@ -315,7 +315,7 @@ func TestUntilEmptyGivesAnUpperBoundWithATagFilter(t *testing.T) {
 		b := newBroker(t)
 		commandLine(t, b, "topic create t --queues 1")
 		commandLine(t, b, "group create g --max-in-flight 1")
-		commandLine(t, b, "pop --topic t --group g --tag wanted")
+		commandLine(t, b, "pop --topic t --group g --tag wanted --create")
 		at(t, b, numbered(1), "send", "--topic", "t", "--tag", "wanted")
 		at(t, b, numbered(8), "send", "--topic", "t", "--tag", "other")
 		popOne(t, dial(t, b), "g", "t", 0)

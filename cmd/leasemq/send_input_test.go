@@ -31,7 +31,7 @@ func saved(t *testing.T, text string) string {
 // popAll returns the bodies that are ready for a new group.
 func popAll[B anyBroker](t *testing.T, b B, group string) string {
 	t.Helper()
-	return at(t, b, "", "pop", "--topic", "t", "--group", group, "--until-empty").stdout
+	return at(t, b, "", "pop", "--topic", "t", "--group", group, "--create", "--until-empty").stdout
 }
 
 // A file with a fault sends nothing, so that the mended one sends everything once.

@@ -176,7 +176,7 @@ func (s *story) drill(m *machine) {
 	m.runAll(fmt.Sprintf("asService leasemq broker %s --http %s >>\"$ETC/log\" 2>&1 & echo $! >\"$ETC/drill.pid\"\n",
 		strings.TrimSpace(broker), reservedAddr(s.T)))
 	awaitText(s.T, "first\n", func() string {
-		return m.run("LEASEMQ_CA= leasemq pop --topic orders --group drill --until-empty --addr " + addr)
+		return m.run("LEASEMQ_CA= leasemq pop --topic orders --group drill --create --until-empty --addr " + addr)
 	})
 	m.runAll("systemctl stop drill\n")
 	s.awaitReady(m)
@@ -193,7 +193,7 @@ func (s *story) moveTo(m *machine) {
 
 func (s *story) wantOrders(m *machine, bodies ...string) {
 	s.Helper()
-	wantAll(s.T, m.run("leasemq pop --topic orders --group check --until-empty"), bodies...)
+	wantAll(s.T, m.run("leasemq pop --topic orders --group check --create --until-empty"), bodies...)
 }
 
 func forEachSource(t *testing.T, test func(s *story, spare *machine)) {

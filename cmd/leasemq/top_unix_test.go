@@ -113,7 +113,7 @@ func TestTopLeavesTheTerminalAsItWas(t *testing.T) {
 	b := startBroker(t, testdir.New(t), "")
 	at(t, b, "", "topic", "create", "orders")
 	at(t, b, "", "pop", "--topic", "orders", "--group", "billing")
-	at(t, b, "", "pop", "--topic", "orders", "--group", "mail")
+	at(t, b, "", "pop", "--topic", "orders", "--group", "mail", "--create")
 	at(t, b, "x\n", "send", "--topic", "orders") // which nobody takes: a group without consumers is yellow
 	for name, x := range map[string]struct {
 		end  func(s *screen)

@@ -60,7 +60,7 @@ def api_address(broker):
 
 def stored(broker, topic):
     """Returns the messages of a topic as the Go client decodes them."""
-    output = broker.run("pop", "--topic", topic, "--group", "reader", "--until-empty", "-o", "json")
+    output = broker.run("pop", "--topic", topic, "--group", "reader", "--create", "--until-empty", "-o", "json")
     return [json.loads(line) for line in output.split("\n") if line]
 
 

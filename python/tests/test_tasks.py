@@ -164,7 +164,7 @@ def test_a_job_is_not_done_because_another_group_has_acked_it(broker):
         for ask in (job.wait, job.status, job.follow, lambda: asyncio.run(job.await_result())):
             with pytest.raises(leasemq.Refused, match="only other groups read the topic tasks"):
                 ask()
-        broker.run("pop", "--topic", "tasks", "--group", "tasks")
+        broker.run("pop", "--topic", "tasks", "--group", "tasks", "--create")
         assert job.status().group == asyncio.run(job.astatus()).group == "tasks"
 
 
@@ -199,7 +199,7 @@ def test_a_wait_does_not_stay_with_another_group(broker, monkeypatch):
 
     def start_the_worker_after_the_first_answer(watch, body):
         monkeypatch.setattr(tracking._Watch, "accept", accept)
-        broker.run("pop", "--topic", "tasks", "--group", "tasks")
+        broker.run("pop", "--topic", "tasks", "--group", "tasks", "--create")
         return accept(watch, body)
 
     with app:

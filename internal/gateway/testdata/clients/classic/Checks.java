@@ -114,7 +114,7 @@ public class Checks {
         String large = "compressed".repeat(100_000);
         producer.send(message(topic, large));
         expect(body(inbox.take()).equals(large), "the classic consumer got another body");
-        String got = leasemq("pop", "--topic", topic, "--group", topic + "-native");
+        String got = leasemq("pop", "--topic", topic, "--group", topic + "-native", "--create");
         expect(got.contains(large), "the native consumer got another body");
         leasemq("send", "--topic", topic, "native");
         leasemq("send", "--topic", topic, ""); // RocketMQ has no empty bodies, so clients do not expect one
