@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/admin/inspect"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -50,6 +51,7 @@ func TestMixedDirectory(t *testing.T) {
 		r.writeStatedRules(prefix + "stated")
 		r.writeKeyRates(prefix + "quotas")
 		r.writeUniqueRules(prefix + "tagged")
+		r.writeTaskGroups(prefix + "tasks")
 		r.writeInterruptions(prefix + "interrupted")
 		r.writeReaders(prefix)
 		r.writeShards()
@@ -69,6 +71,7 @@ func TestMixedDirectory(t *testing.T) {
 	wantAllRecordsOf(t, dir, 12)
 	wantAllOfVersion14(t, dir)
 	wantAllOfVersion15(t, dir)
+	wantRows(t, dir, codec.RowTaskGroups, codec.RowKeyTag)
 	wantChangedRecordsOfVersion10(t, dir)
 	wantRowsOfVersion9(t, dir)
 	if *newArchive != "" {

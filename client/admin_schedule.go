@@ -32,6 +32,7 @@ type Schedule struct {
 
 	// SkipIfOpen skips a tick while the previous message is leased, or is ready, blocked or retrying and can still meet
 	// its start deadline. If several groups read the topic, the tick is skipped only if that is so in all of them.
+	// For the schedule of a task, one of the groups that run the task is enough.
 	SkipIfOpen bool
 
 	// Message is sent to Message.Topic at each tick. It can have at most 4 KiB including its keys and properties, and

@@ -174,6 +174,7 @@ type Consumer struct {
 	group, topic string
 	opts         ConsumerOptions
 	stated       protocol.DeclareRequest // what tasks or a ready line declare beyond the options
+	hasBegun     bool                    // see clientInternals.MarkBegun
 	logsShutdown bool                    // set by Client.Work; the callers of Run announce a shutdown in their own way
 
 	running atomic.Bool

@@ -42,14 +42,17 @@ func (k *Consumer) declaration(session uint64) *protocol.DeclareRequest {
 	return &r
 }
 
+// MarkBegun says that k, which does not run yet, replaces a consumer of the same worker that had a session.
+func (clientInternals) MarkBegun(k *Consumer) { k.hasBegun = true }
+
 // announce declares before a registration.
 func (r *consumerRun) announce(ctx context.Context, isFirst bool) error {
-	d := r.k.declaration(0)
+	d, hasBegun := r.k.declaration(0), !isFirst || r.k.hasBegun
 	err := r.k.client.admin(ctx, protocol.OpDeclare, d.Validate(), d, new(protocol.DeclareAnswer))
 	switch {
 	case errors.Is(err, ErrGroupNotFound) && !d.Create: // the registration says what to do
 		return nil
-	case (errors.Is(err, ErrNotAllowed) || isFilterConflict(err)) && !isFirst: // a worker that has begun goes on, whatever was changed meanwhile
+	case (errors.Is(err, ErrNotAllowed) || isFilterConflict(err)) && hasBegun: // a worker that has begun goes on, whatever was changed meanwhile
 		return nil
 	}
 	return err

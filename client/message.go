@@ -210,8 +210,9 @@ func (m *Message) allProperties() []Property {
 // UniqueUntil says until when a topic drops messages that repeat a Message.UniqueKey. A stated TopicOptions.UniqueKeyFor
 // is the upper bound, and counts from the send. A delayed job holds its key at least until it is due.
 //
-// If several groups read the topic, the key is free as soon as one of them has started or ended the job. If no group
-// reads it, the key is taken while the topic stores the job.
+// If several groups read the topic, the key is free as soon as one of them has started or ended the job. For the rule of a
+// task, only the groups that run the task count, and all of them must have ended the job. If no group reads the topic, the key
+// is taken while the topic stores the job.
 type UniqueUntil string
 
 const (

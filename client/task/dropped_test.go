@@ -55,11 +55,6 @@ func TestAScheduleStaysWithoutProofThatItsTaskHasRemovedIt(t *testing.T) {
 	for name, run := range map[string]func(*testing.T, *testBroker){
 		"no worker":                 func(*testing.T, *testBroker) {},
 		"the task on another topic": func(_ *testing.T, b *testBroker) { b.deploy(withoutSchedule("b")) },
-		"a worker that has yet to declare its tasks, as after a restart": func(t *testing.T, b *testBroker) {
-			_, err := b.client.Register(t.Context(), "a", client.RegisterOptions{})
-			check(t, err)
-			b.deploy(withoutSchedule("a"))
-		},
 		"a pause": func(t *testing.T, b *testBroker) {
 			_, err := admin.PauseSchedule(t.Context(), b.client, "cleanup")
 			check(t, err)

@@ -95,9 +95,13 @@ func TestWorkerThatMayNotStoreItsRuleStartsOnlyIfItGetsIt(t *testing.T) {
 			return muxOf(task.New[task.None](name, task.UniqueFor(window))).Work(ctx, worker)
 		}
 		check(t, errors.Join(run("charge", time.Hour), run("preset", time.Second), run("preset", 0)))
-		const command = "leasemq topic unique tasks --tag 'charge' --unique-until window --unique-for 1m"
+		const command = "leasemq topic unique tasks --tag charge --unique-until window --unique-for 1m"
 		if err := run("charge", time.Minute); !errors.Is(err, client.ErrNotAllowed) || !strings.Contains(err.Error(), command) {
 			t.Errorf("Run returns %v", err)
+		}
+		err := muxOf(task.New[task.None]("sweep", task.Every(time.Minute))).Work(t.Context(), worker)
+		if !errors.Is(err, client.ErrNotAllowed) || !strings.Contains(err.Error(), "run: leasemq schedule put sweep --topic tasks --every 1m --tag sweep") {
+			t.Errorf("without its schedule, Run returns %v", err)
 		}
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"os"
@@ -198,6 +199,11 @@ func (r *runner) consume(ctx context.Context, s subscription, drain <-chan struc
 		r.fail(err)
 		return
 	}
+	// Only a process that declares something new can be refused for it.
+	key := fmt.Sprintf("consumer %s %s %v", s.Topic, s.Group, s.worker)
+	if _, ok := r.declared.Load(key); ok {
+		clienthook.Of(r.client).MarkBegun(consumer)
+	}
 	h = withTimeouts(r.withSteps(h, s.Steps), s.TimeoutsMs)
 	if registered != nil {
 		defer watchRegistration(consumer, registered)()
@@ -209,6 +215,9 @@ func (r *runner) consume(ctx context.Context, s subscription, drain <-chan struc
 		}
 		return r.running.exclusively(ctx, &lease{Delivery: d, session: consumer.Session()}, h)
 	})
+	if consumer.Stats().Sessions > 0 {
+		r.declared.Store(key, true)
+	}
 	if err == nil {
 		return
 	}

@@ -5,16 +5,15 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/leasemq/leasemq/broker/internal/declared"
 	"github.com/leasemq/leasemq/broker/internal/leader/schedules"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
-	"github.com/leasemq/leasemq/broker/internal/tasks"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/internal/storage/actionlog"
+	"github.com/leasemq/leasemq/internal/text/commandtext"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -25,10 +24,12 @@ import (
 type taskClaims struct {
 	rules     []declared.Claim[protocol.UniqueRule]
 	schedules []declared.Claim[*schedules.Declared]
-	// hasRule and hasSchedule also count past claims.
-	hasRule, hasSchedule bool
+	// These also count past claims. freesKeyEarly says that a rule is "started" or "ended".
+	hasRule, hasSchedule, freesKeyEarly bool
 	// mayRemove says that a session that may manage the topic declares the task.
 	mayRemove bool
+	// groups has the group of each claim, including past ones.
+	groups []uint32
 }
 
 // topicClaims is one decision about the tasks of a topic.
@@ -49,7 +50,7 @@ func (dc *declarations) decideTasks(o *request.Request, topic string) {
 		return
 	}
 	t := topicClaims{declarations: dc, request: o, name: topic, id: dc.State.Topics.At(slot).ID, group: claims[0].key.group}
-	t.watchOtherGroups(claims)
+	t.hasUnknown = t.awaitsOtherGroup()
 	byTask := map[string]*taskClaims{}
 	for _, c := range claims {
 		t.hasUnknown = t.hasUnknown || dc.hasUnknown(c.key.group)
@@ -66,31 +67,27 @@ func (dc *declarations) decideTasks(o *request.Request, topic string) {
 	for _, name := range slices.Sorted(maps.Keys(byTask)) {
 		t.decideUniqueRule(name, byTask[name])
 		t.decideSchedule(name, byTask[name], stored(name))
+		t.decideGroups(name, byTask[name], stored(name))
 	}
 }
 
-// watchOtherGroups sets hasUnknown if a group without claims on the topic may have a worker with tasks, such as one of version
-// 0.11. The end of that worker does not concern the groups with claims, so one of them looks again after a session timeout.
-func (t *topicClaims) watchOtherGroups(claims []*claim) {
+// awaitsOtherGroup reports whether a group that reads the topic has a worker whose declaration is not known. No event may
+// tell the topic when that ends, so its tasks are decided again after that group's session timeout.
+func (t *topicClaims) awaitsOtherGroup() (awaits bool) {
 	for _, slot := range t.State.Leases.SubsOf(t.id) {
-		other, _ := t.State.Sessions.GroupByID(t.State.Leases.At(slot).Group)
-		if other.Live == 0 || !t.hasUndeclared(other.ID) || slices.ContainsFunc(claims, func(c *claim) bool { return c.key.group == other.ID }) {
-			continue
-		}
-		mayReconnect := t.NowMs() < t.ledAtMs+int64(other.Rules.SessionTimeoutMs)
-		if mayReconnect || t.Tasks.HasWorkers(tasks.Key{Group: other.ID, Topic: t.id}) {
-			group, timeoutMs := t.byGroup[t.group], int64(other.Rules.SessionTimeoutMs)
-			t.hasUnknown = true
-			group.keepUntilMs = max(group.keepUntilMs, t.NowMs()+2*timeoutMs) // the worker may end just before the next look
-			t.decideAt(group, t.NowMs()+timeoutMs)
-			return
+		if other, _ := t.State.Sessions.GroupByID(t.State.Leases.At(slot).Group); t.declarations.hasUnknown(other.ID) {
+			t.decideAt(t.byGroup[t.group], t.NowMs()+int64(other.Rules.SessionTimeoutMs))
+			awaits = true
 		}
 	}
+	return awaits
 }
 
 func (x *taskClaims) add(c *claim, rule protocol.UniqueRule) {
 	schedule := c.schedules[rule.Tag]
 	x.hasRule, x.hasSchedule = x.hasRule || rule.Declared, x.hasSchedule || schedule != nil
+	x.groups = append(x.groups, c.key.group)
+	x.freesKeyEarly = x.freesKeyEarly || rule.Declared && rule.Until != protocol.UniqueUntilWindow
 	if c.isPast {
 		return
 	}
@@ -154,38 +151,25 @@ func (t *topicClaims) decideSchedule(task string, x *taskClaims, stored *state.S
 	}
 }
 
-// prepareTopic creates the missing topic of a starting worker whose tasks have unique rules or schedules. It refuses the worker
-// if one of its tasks would run with another unique rule because of its user's rights, or if a schedule cannot be sent.
-func (dc *declarations) prepareTopic(o *request.Request, c *claim) error {
-	rules := slices.DeleteFunc(slices.Clone(c.Tasks), func(r protocol.UniqueRule) bool { return !r.Declared })
-	slot, exists := dc.State.Topics.Named(c.Topic)
-	switch {
-	case len(rules)+len(c.schedules) == 0:
-		return nil
-	case c.key.mayManageTopic && !exists:
-		o.Create = c.Create
-		dc.admin.topicForMessages(o, c.Topic, c.Priorities) // after a refusal, the first pop creates the topic or says why not
-		return nil
-	case c.key.mayManageTopic:
-		for _, s := range c.Schedules {
-			if d := c.schedules[s.Name]; d != nil && dc.schedules.CheckPriority(d.Put, c.Topic) != nil {
-				return dc.schedules.CheckPriority(d.Put, c.Topic)
-			}
-		}
-		return nil
+// decideGroups stores the groups that run a task, if its unique keys or its ticks depend on whether a job is open. That needs no
+// right to manage the topic, because the rule may be the operator's.
+//
+// A group whose workers no longer count is removed as soon as another one declares the task. It may have been renamed, and would
+// then hold the keys forever. So it does not wait, as a rule does, for workers that may start soon.
+func (t *topicClaims) decideGroups(task string, x *taskClaims, schedule *state.Schedule) {
+	rec := codec.TaskGroups{Topic: t.id, TagHash: codec.TagHash(task)}
+	current := t.State.TaskGroups.Of(t.id, rec.TagHash)
+	rec.Groups = slices.DeleteFunc(slices.Clone(current), func(id uint32) bool { return !t.declarations.hasUnknown(id) })
+	rule, _ := t.State.Topics.StoredUniqueRule(t.id, task)
+	if x.freesKeyEarly || rule.Until != protocol.UniqueUntilWindow || schedule != nil && schedule.SkipIfOpen {
+		rec.Groups = slices.Compact(slices.Sorted(slices.Values(append(rec.Groups, x.groups...))))
 	}
-	var commands []string
-	for _, r := range rules {
-		if !exists || !dc.isOverridden(slot, r) && !dc.hasUniqueRule(slot, r) {
-			commands = append(commands, uniqueCommand(c.Topic, r))
-		}
+	if len(rec.Groups) > codec.MaxTaskGroups || len(current) == 0 && t.State.TaskGroups.Len() >= protocol.MaxUniqueRules {
+		rec.Groups = nil
 	}
-	if len(commands) == 0 {
-		return nil
+	if t.Journal.Format() >= codec.TaskGroupsFormat && !slices.Equal(rec.Groups, current) {
+		t.write(t.group, node.SmallRecordBytes, func() { t.Tx.Append(&rec) })
 	}
-	right := request.Right{Action: protocol.MayManage, Of: protocol.NamesOfTopics, Name: c.Topic}
-	return request.Refusal(protocol.NotAllowed, 0, fmt.Sprintf("cannot store the tasks' rules for unique keys: %s; grant that right, "+
-		"or have an operator run: %s", right.LackedBy(o.User), strings.Join(commands, " && ")))
 }
 
 // isOverridden reports whether an operator has set the unique rule of a task.
@@ -203,16 +187,6 @@ func (dc *declarations) hasUniqueRule(topicSlot uint32, r protocol.UniqueRule) b
 	}
 	return got.Until == r.Until && (got.ForMs == r.ForMs || !ok && r.ForMs == 0)
 }
-
-func uniqueCommand(topic string, r protocol.UniqueRule) string {
-	command := fmt.Sprintf("leasemq topic unique %s --tag %s --unique-until %s", topic, shellWord(r.Tag), r.Until)
-	if r.ForMs != 0 {
-		command += " --unique-for " + protocol.TextOfMs(uint64(r.ForMs))
-	}
-	return command
-}
-
-func shellWord(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
 
 // overridesOfTasks returns the unique rules and schedules of a claim that do not apply.
 func (dc *declarations) overridesOfTasks(c *claim) (list []protocol.Override) {
@@ -236,7 +210,7 @@ func (dc *declarations) overridesOfTasks(c *claim) (list []protocol.Override) {
 				Value: dc.State.Topics.UniqueRuleOf(topic, codec.TagHash(r.Tag)).String(),
 			}
 			if dc.isOverridden(slot, r) {
-				x.Why = fmt.Sprintf("an operator has set the rule; to undo that, run leasemq topic unique %s --tag %s --hand-back", c.Topic, shellWord(r.Tag))
+				x.Why = fmt.Sprintf("an operator has set the rule; to undo that, run leasemq topic unique %s --tag %s --hand-back", c.Topic, commandtext.Word(r.Tag))
 			}
 			list = append(list, x)
 		}
@@ -247,38 +221,30 @@ func (dc *declarations) overridesOfTasks(c *claim) (list []protocol.Override) {
 	return list
 }
 
-// afterWrite follows a request that has changed the unique rules or schedules of a topic. If a worker of version 0.11 has sent
-// it, that worker counts from now on, although it has no session yet.
-func (dc *declarations) afterWrite(o *request.Request, topic string, byWorker bool) {
-	if o.Status != protocol.OK {
-		return
+// afterWrite follows a request that may have changed the unique rules or schedules of a topic.
+func (dc *declarations) afterWrite(o *request.Request, topic string) {
+	if o.Status == protocol.OK {
+		dc.decideTasks(o, topic)
 	}
-	for _, c := range dc.byTopic[topic] {
-		if g, _ := dc.State.Sessions.GroupByID(c.key.group); byWorker {
-			dc.noteUnknown(g.ID, dc.NowMs()+int64(g.Rules.SessionTimeoutMs))
-		}
-	}
-	dc.decideTasks(o, topic)
 }
 
 func (dc *declarations) putUniqueRules(o *request.Request, r *protocol.PutUniqueRulesRequest) {
 	dc.sender.PutUniqueRules(o, r)
-	dc.afterWrite(o, r.Topic, slices.ContainsFunc(r.Rules, func(x protocol.UniqueRule) bool { return x.Declared }))
+	dc.afterWrite(o, r.Topic)
 }
 
 func (dc *declarations) putSchedule(o *request.Request) {
 	dc.schedules.DecidePut(o)
-	put := o.Args.(*schedules.Put)
-	dc.afterWrite(o, put.Topic, codec.Program(put.Message) != "")
+	dc.afterWrite(o, o.Args.(*schedules.Put).Topic)
 }
 
 func (dc *declarations) deleteSchedule(o *request.Request, r *protocol.NameRequest) {
 	topic := dc.schedules.TopicOfNamed(r.Name)
 	dc.schedules.Delete(o, r)
-	dc.afterWrite(o, topic, false)
+	dc.afterWrite(o, topic)
 }
 
 func (dc *declarations) changeSchedule(o *request.Request, r *protocol.ChangeScheduleRequest) {
 	dc.schedules.Change(o, r)
-	dc.afterWrite(o, dc.schedules.TopicOfNamed(r.Name), false) // a resumed schedule may no longer be declared
+	dc.afterWrite(o, dc.schedules.TopicOfNamed(r.Name)) // a resumed schedule may no longer be declared
 }

@@ -150,18 +150,6 @@ func (t *Table) IsScheduled(key Key, hash uint64) bool {
 	return r != nil && r.scheduled > 0
 }
 
-// HasWorkers reports whether a live session has declared its tasks for a group and a topic.
-func (t *Table) HasWorkers(key Key) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for of := range t.lists {
-		if of.Key == key {
-			return true
-		}
-	}
-	return false
-}
-
 // Workers returns the live sessions that have declared a task, in no particular order.
 func (t *Table) Workers(key Key, hash uint64) (sessions []uint64) {
 	t.mu.Lock()

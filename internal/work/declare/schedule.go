@@ -8,6 +8,10 @@ import (
 	"slices"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
+	"github.com/leasemq/leasemq/internal/text/commandtext"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // Schedule is a schedule that a worker states.
@@ -18,8 +22,8 @@ type Schedule struct {
 }
 
 // Put puts a schedule that belongs to no task, and creates its topic if that is missing. It waits for a broker that is down
-// until ctx ends. It returns an error if the schedule is invalid. Other refusals are only logged, because an operator may have
-// put the schedule for a worker that lacks the right, and because the worker can still run jobs.
+// until ctx ends. It returns an error if the schedule is invalid, or if it is missing and the user may not put it. Other refusals
+// are only logged, because the worker can still run jobs.
 func (s Schedule) Put(ctx context.Context, c *client.Client, log *slog.Logger) error {
 	log = log.With("schedule", s.Name)
 	var put client.PutScheduleResult
@@ -38,6 +42,10 @@ func (s Schedule) Put(ctx context.Context, c *client.Client, log *slog.Logger) e
 	case ctx.Err() != nil:
 	case errors.Is(err, client.ErrInvalid), errors.Is(err, client.ErrTooLarge):
 		return fmt.Errorf("schedule %s: %v", s.Name, err) // a wrapped ErrInvalid would count as a wrong command line
+	case errors.Is(err, client.ErrNotAllowed) && s.isMissing(ctx, c):
+		encoded, _ := clienthook.Of(c).EncodeSchedule(&s.Schedule) // PutSchedule has encoded it too
+		return fmt.Errorf("the broker lacks the schedule %s, and the worker's user needs the right \"manage topic:%s\" to store it; "+
+			"grant it, or have an operator run: %s", s.Name, s.Message.Topic, commandtext.SchedulePut(encoded))
 	case err != nil:
 		log.Error("cannot put a schedule; it is missing or stays as it was", "error", err)
 	case put.Next.IsZero():
@@ -51,6 +59,20 @@ func (s Schedule) Put(ctx context.Context, c *client.Client, log *slog.Logger) e
 		}
 	}
 	return nil
+}
+
+// isMissing reports whether the broker should tick the schedule, and is known not to have it. A user who may not see the topic
+// cannot know that, and would be refused whatever an operator puts.
+func (s Schedule) isMissing(ctx context.Context, c *client.Client) bool {
+	if _, err := plumbing.UniqueRules(ctx, c, s.Message.Topic); err != nil && !errors.Is(err, client.ErrTopicNotFound) {
+		return false
+	}
+	shards, err := plumbing.ShowShards(ctx, c)
+	if err != nil || shards.AwaitsList || len(shards.Names) > 0 && shards.Names[protocol.ShardOfKey(shards.Names, s.Name)] != shards.Name {
+		return false
+	}
+	stored, err := find(ctx, c, s.Name)
+	return err == nil && stored.Name == ""
 }
 
 // find returns the zero value if there is no such schedule, or if the user may not see it.

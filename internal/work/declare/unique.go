@@ -11,6 +11,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
+	"github.com/leasemq/leasemq/internal/text/commandtext"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -76,8 +77,26 @@ func TopicKeys(ctx context.Context, c *client.Client, log *slog.Logger, topic st
 	case lacksRoom(err): // the worker must start, because its acks can free the disk
 		log.Error("the topic keeps its rule for unique keys", "error", err)
 		return nil
+	case errors.Is(err, client.ErrNotAllowed):
+		return fmt.Errorf("the worker's user needs the right \"manage topic:%s\" to set how long the topic remembers unique keys; "+
+			"grant it, or have an operator run: %s", topic, r.topicCommands(topic, priorities))
 	}
 	return fmt.Errorf("cannot set how long the topic %s remembers unique keys: %w", topic, err)
+}
+
+// topicCommands returns the commands that do what TopicKeys does.
+func (r KeyRule) topicCommands(topic string, priorities bool) string {
+	create, update := "leasemq topic create "+commandtext.Word(topic)+" --if-not-exists", "leasemq topic update "+commandtext.Word(topic)
+	if priorities {
+		create += " --priorities"
+	}
+	if r.Until != "" {
+		update += " --unique-until " + string(r.Until)
+	}
+	if r.For != 0 {
+		update += " --unique-for " + protocol.TextOfMs(uint64(r.For.Milliseconds()))
+	}
+	return create + " && " + update
 }
 
 // readTopicKeys also reports a topic as missing if the user may not see it.

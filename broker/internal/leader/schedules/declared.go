@@ -55,7 +55,7 @@ func CheckDeclared(s *protocol.TaskSchedule) (*Declared, error) {
 	return &Declared{put, s.StatesSkipIfOpen}, nil
 }
 
-// withMark returns a checked message with the workers' mark, in place of any that a worker of version 0.11 has written.
+// withMark returns a checked message with the workers' mark, in place of any that it has.
 func withMark(payload []byte) ([]byte, error) {
 	marked, err := codec.WithProgram(payload)
 	switch {
@@ -91,7 +91,7 @@ func (d *Declared) ValueBeside(stored *state.Schedule) Value {
 
 // OfTasks returns a function that finds the schedule of a task on a topic, or nil. It is valid until the lock is released.
 func (sc *Schedules) OfTasks(topicID uint32, topic string) func(task string) *state.Schedule {
-	marked := map[string]string{} // version 0.11 moved schedules between topics, so they can have any name
+	marked := map[string]string{} // a schedule that was stored before format 15 can have any name
 	for name, s := range sc.State.Schedules.After("") {
 		if s.Topic == topicID && IsDeclared(s) {
 			marked[string(codec.Tag(s.Message))] = name
@@ -119,16 +119,46 @@ func (sc *Schedules) RecordOfTask(task string, topicID uint32, stored *state.Sch
 	if stored != nil {
 		put.Name = string(stored.Name)
 	} else {
-		names := protocol.ScheduleNames(task, sc.State.Topics.Name(sc.State.Topics.SlotOf(topicID)))
-		free := slices.IndexFunc(names[:], func(name string) bool { return sc.State.Schedules.Named(name) == nil })
-		if free < 0 || sc.State.Schedules.Len() >= sc.Limits.Schedules {
+		put.Name = sc.freeName(task, sc.State.Topics.Name(sc.State.Topics.SlotOf(topicID)))
+		if put.Name == "" || sc.State.Schedules.Len() >= sc.Limits.Schedules {
 			return nil, false
 		}
-		put.Name = names[free]
 	}
 	rec = sc.recordOf(put, stored)
 	rec.Topic = topicID
 	return rec, true
+}
+
+// freeName returns the name for a new schedule of a task, or an empty string if all of its names are taken.
+func (sc *Schedules) freeName(task, topic string) string {
+	for _, name := range protocol.ScheduleNames(task, topic) {
+		if sc.State.Schedules.Named(name) == nil {
+			return name
+		}
+	}
+	return ""
+}
+
+// Missing returns the declared schedules that this broker should tick and does not have, with the names that they would get. Any
+// schedule of the topic with a task's tag or name stands for that task's, even a paused one, because a second would double its jobs.
+func (sc *Schedules) Missing(topic string, byTask map[string]*Declared) (missing []*Put) {
+	has := map[string]bool{}
+	for name, s := range sc.State.Schedules.After("") {
+		if sc.topicOf(s) == topic {
+			has[name], has[string(codec.Tag(s.Message))] = true, true
+		}
+	}
+	sc.EntriesHandled += sc.State.Schedules.Len() / node.LooksPerEntry
+	for _, task := range slices.Sorted(maps.Keys(byTask)) {
+		put, named := *byTask[task].Put, *byTask[task].Schedule
+		put.Schedule, named.Name = &named, sc.freeName(task, topic)
+		var asOperators state.Schedule // without the workers' mark, its name alone selects the shard
+		asOperators.Name = []byte(named.Name)
+		if !has[task] && named.Name != "" && sc.State.Shards().Owns(&asOperators) {
+			missing = append(missing, &put)
+		}
+	}
+	return missing
 }
 
 // Drop deletes a schedule that no worker declares any more. The caller has reserved room for the record.

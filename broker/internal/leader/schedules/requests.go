@@ -105,9 +105,6 @@ func (sc *Schedules) DecidePut(o *request.Request) {
 		rec.Topic = sc.State.Topics.At(slot).ID
 	}
 	changed := old == nil || !bytes.Equal(rec.Append(nil), old.Schedule.Append(nil))
-	if old != nil && old.Topic == rec.Topic && !IsDeclared(old) && codec.Program(put.Message) != "" {
-		changed = false // a worker of version 0.11 does not replace the operator's schedule
-	}
 	if changed && o.Refused(sc.store(o, put.Topic, rec)) {
 		return
 	}

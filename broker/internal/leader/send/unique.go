@@ -70,8 +70,6 @@ func (sd *Sender) PutUniqueRules(o *request.Request, r *protocol.PutUniqueRulesR
 		old, ok := topics.StoredUniqueRule(id, x.Tag)
 		if !ok {
 			added++
-		} else if x.Declared && !old.Declared && !slices.Contains(r.Removed, x.Tag) {
-			continue // a worker of version 0.11 does not replace the operator's rule
 		}
 		if old != x || len(records) > 0 && slices.Contains(r.Removed, x.Tag) {
 			records = append(records, codec.UniqueRule{Topic: id, Declared: x.Declared, Until: uint8(x.Until), ForMs: x.ForMs, Tag: []byte(x.Tag)})
