@@ -143,13 +143,13 @@ def test_the_flag_concurrency_overrides_the_app(project, sender):
         assert project.start(f"--concurrency={wrong}").wait(PATIENCE) == 2
 
 
-def test_a_binary_before_0_11_is_refused(project):
+def test_a_binary_before_0_12_is_refused(project):
     project.write('app.handler("t", group="g")(print)')
-    features_of_0_10 = (
+    features_of_0_11 = (
         "rules,retire,result,output,fail_delay,priorities,schedules,retries,tasks,timeouts,last_attempt,stack,steps,"
-        "step_recovery,step_branches,unique_until,strict_unique"
+        "step_recovery,step_branches,unique_until,strict_unique,unique_rules"
     )
-    child = ["env", f"LEASEMQ_WORK_FEATURES={features_of_0_10}", sys.executable, "-m", "leasemq", "worker:app"]
+    child = ["env", f"LEASEMQ_WORK_FEATURES={features_of_0_11}", sys.executable, "-m", "leasemq", "worker:app"]
     work = [project.broker.env["LEASEMQ_BINARY"], "work", "--persistent", "--until-empty", "--", *child]
     with subprocess.Popen(work, cwd=project.directory, env=project.broker.env, stderr=subprocess.PIPE) as worker:
         project.workers.append(worker)

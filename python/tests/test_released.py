@@ -12,47 +12,14 @@ from test_examples import run
 import leasemq
 from leasemq.testing import Broker
 
-LAST_RELEASE = "dc2aa4ee"
+LAST_RELEASE = "26970368"
 
 TESTS_OF_CHANGED_BEHAVIOR = [
-    "test_batch.py::test_a_list_for_reordered_jobs_fails_them_if_its_entries_differ",
-    "test_batch.py::test_cancelling_one_job_releases_the_others_of_its_batch",
-    "test_deployments.py::test_a_schedule_follows_its_task_and_not_that_of_another_program",
-    "test_deployments.py::test_a_worker_stores_the_unique_rule_of_each_task",
-    "test_deployments.py::test_a_worker_warns_if_its_task_has_two_schedules",
-    "test_deployments.py::test_strict_unique_is_refused",
-    "test_outbox.py::test_relay_sends_what_a_direct_send_would",
-    "test_outcomes.py::test_handlers_and_batches",
-    "test_results.py::test_a_batch_has_a_result_for_each_job",
-    "test_rules.py::test_a_schedule_ends_when_its_task_no_longer_has_it",
-    "test_rules.py::test_an_existing_group_gets_a_stricter_rule_once_and_none_that_ends_jobs",
-    "test_steps.py::test_a_step_whose_function_raises_can_be_called_again",
-    "test_steps.py::test_steps_after_a_failure_give_the_job_no_new_retries",
-    "test_steps.py::test_a_compensated_plain_step_never_runs_again_and_the_same_except_catches_its_replay",
-    "test_steps.py::test_a_loop_can_call_a_failed_step_again_with_the_same_key",
-    "test_steps.py::test_neither_an_unrelated_branch_nor_a_replayed_step_saves_a_failure",
-    "test_steps.py::test_a_task_that_failed_during_a_step_never_runs_after_its_compensation",
-    "test_steps.py::test_the_failure_of_a_thread_is_retried_unless_it_is_compensated",
-    "test_steps.py::test_a_replayed_failure_has_its_original_attributes_or_refuses_them",
-    "test_steps.py::test_only_the_first_failure_of_a_replay_waits_for_missing_steps",
-    "test_steps.py::TestBranches",
-    "test_steps_api.py::test_inline_warns_of_a_step_that_follows_a_cancelled_one",
-    "test_steps_recovery.py::test_a_saved_step_does_not_run_again_after_its_replay_was_cancelled",
-    "test_values.py::test_a_harmless_change_is_delivered",
-    "test_values.py::test_a_key_that_only_a_later_member_of_a_union_has_is_not_dropped",
-    "test_values.py::test_a_stored_dict_still_shows_a_rename_and_a_result_keeps_its_other_keys",
-    "test_values.py::test_an_error_names_the_field_that_would_change",
-    "test_values.py::test_pydantic_converts_what_keeps_its_meaning",
+    "test_wire.py::test_hello",
 ]
 """The tests of the release that this package fails on purpose."""
 
-TESTS_OF_CHANGED_BINARY = [
-    "test_deployments.py::test_a_schedule_follows_its_task_and_not_that_of_another_program",
-    "test_deployments.py::test_a_worker_stores_the_unique_rule_of_each_task",
-    "test_deployments.py::test_a_worker_warns_if_its_task_has_two_schedules",
-    "test_rules.py::test_an_existing_group_gets_a_stricter_rule_once_and_none_that_ends_jobs",
-    "test_steps.py::test_only_the_last_try_raises_and_every_replay_raises_the_same[broker]",
-]
+TESTS_OF_CHANGED_BINARY = []
 """The tests of the release that its own package fails on purpose with this binary."""
 
 TEST_OF_EQUAL_VERSIONS = "test_rules.py::test_the_durations_are_those_of_the_binary"
@@ -65,7 +32,8 @@ SAMPLE_FOR_PACKAGE = ["test_inline.py", "test_hooks.py", "test_wire.py", *SAMPLE
 def unpack_release(directory):
     run(["git", "-C", ROOT, "archive", "--output", directory / "release.tar", LAST_RELEASE])
     run(["tar", "-xf", "release.tar"], cwd=directory)
-    (directory / "python/tests/test_released.py").unlink(missing_ok=True)  # it needs the history of the repository
+    for name in "test_released.py", "test_steps_upgrade.py":  # they need the history of the repository
+        (directory / "python/tests" / name).unlink()
 
 
 def without(*tests):

@@ -17,7 +17,6 @@ from conftest import PATIENCE, stored, wait_for
 import leasemq
 from leasemq import Message
 from leasemq._sender import wire
-from leasemq._sender.connection import _FEATURES
 from leasemq.testing import Broker
 
 
@@ -58,12 +57,13 @@ def test_a_send_replaces_a_delayed_job(broker, sender):
         sender.send("t", "x", replace=True)
 
 
-def test_a_broker_before_0_11_is_refused_at_once(broker, monkeypatch):
-    # The broker grants only the features that it is asked for, and version 0.10 lacks this one.
-    monkeypatch.setattr("leasemq._sender.connection._FEATURES", _FEATURES & ~wire.FEATURE_SHARD_LIST)
+def test_a_broker_before_0_12_is_refused_at_once(broker, monkeypatch):
+    # The broker chooses the newest version that it is offered, and 0.11 has only version 1.
+    hello_request = wire.hello_request
+    monkeypatch.setattr(wire, "hello_request", lambda *arguments: b"\1\1" + hello_request(*arguments)[2:])
     with leasemq.Sender(broker.addr, timeout="10m") as sender:
         for call in (lambda: sender.send("t", "x"), lambda: sender.status(topic="t", unique_key="k")):
-            with pytest.raises(leasemq.Refused, match="upgrade the broker") as error:
+            with pytest.raises(leasemq.Refused, match=r"0\.12 or later: upgrade the broker") as error:
                 call()
             assert error.value.status == "UNSUPPORTED"
 

@@ -1,4 +1,4 @@
-"""Jobs with steps that the package of 0.11 has suspended, and this package under the binary of 0.11."""
+"""Jobs with steps that the package of 0.11 has suspended."""
 
 import subprocess
 import sys
@@ -186,21 +186,3 @@ def test_a_step_that_0_11_was_retrying_beside_a_failure_runs_again(project, send
     project.broker.run("retry", "now", "--group", "tasks", "--id", job.id)
     assert project.drain() == ["booked"]
     assert sender.status(job).state == "done"
-
-
-def test_a_job_waits_for_a_newer_binary_if_it_needs_one(project, sender):
-    source = """
-    from leasemq import step
-    app.task(name="branches", steps=True)(lambda: step.parallel({}))
-    """
-    project.write(source)
-    job = sender.send("tasks", {}, tag="branches")
-    hide_feature = 'LEASEMQ_WORK_FEATURES=${LEASEMQ_WORK_FEATURES/step_parallel/} exec "$@"'
-    child = ["bash", "-c", hide_feature, "bash", sys.executable, "-m", "leasemq", "worker:app"]
-    work = [project.broker.env["LEASEMQ_BINARY"], "work", "--persistent", "--", *child]
-    project.workers.append(worker := subprocess.Popen(work, cwd=project.directory, env=project.broker.env))
-    wait_for(lambda: "version 0.12 or later" in sender.status(job).error, "the postponement")
-    worker.terminate()
-    worker.wait(PATIENCE)
-    project.start()
-    assert sender.wait(job, timeout=PATIENCE).json() == {}

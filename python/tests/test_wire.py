@@ -87,7 +87,7 @@ def test_send_answers():
 
 def test_hello():
     # The vector sets the field auth, which a client must leave empty.
-    expected = vector("HELLO request")[24:].replace(b"\x01\x02\x08", b"\x01\x01\x08").replace(b"\2\0\xde\xad", b"\0\0")
+    expected = vector("HELLO request")[24:].replace(b"\2\0\xde\xad", b"\0\0")
     assert wire.hello_request(72623859790382856, "shop/1.4") == expected
     assert wire.parse_hello(answer("HELLO answer")[1]) == (16, 8388608, 4194304, 4194304)
     assert wire.parse_hello_epoch(answer("HELLO answer")[1]) == 1700000000

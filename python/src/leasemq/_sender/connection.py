@@ -42,7 +42,7 @@ _FEATURES = (
     | wire.FEATURE_MEMORY_HOLD
     | wire.FEATURE_HOLDUP_REASONS
 )
-# A broker of version 0.11 grants these on every connection. The others depend on its situation.
+# A supported broker grants these on every connection. The others depend on its situation.
 _REQUIRED_FEATURES = _FEATURES & ~(wire.FEATURE_LOGIN | wire.FEATURE_CLUSTER | wire.FEATURE_RELAYED)
 
 # A frozen node neither refuses nor closes connections. These limits keep a fail-over below 3 s.
@@ -203,8 +203,8 @@ class Connection:
             self._socket = context.wrap_socket(self._socket, server_hostname=name)
         answer = self.call(wire.HELLO, _hello_request(), timeout)
         self.limits, self._epoch = wire.parse_hello(answer), wire.parse_hello_epoch(answer)
-        if _REQUIRED_FEATURES & ~self.limits.features:
-            advice = "this client needs a broker of version 0.11 or later: upgrade the broker"
+        if wire.parse_hello_version(answer) < wire.REQUIRED_VERSION or _REQUIRED_FEATURES & ~self.limits.features:
+            advice = "this client needs a broker of version 0.12 or later: upgrade the broker"
             raise StatusError(Status.UNSUPPORTED, advice)
         if (expected := self._home.shard) and (stated := wire.parse_hello_shard(answer)) not in ("", expected):
             raise ProtocolError(f"wrong shard: the address of shard {expected} leads to shard {stated!r}")

@@ -27,6 +27,7 @@ SHOW_OUTBOX = 71
 FEATURE_REPLACE, FEATURE_SITES = 1 << 30, 1 << 18
 LIST_STEPS, FEATURE_STEP_RECOVERY = 118, 1 << 55
 VERSION = 1
+REQUIRED_VERSION = 2  # brokers before 0.12 lack it; it changes none of the bodies here
 
 MAX_FRAME_BYTES = 8 << 20
 MAX_BODY_BYTES = 4 << 20
@@ -179,7 +180,7 @@ def parse_error(status: Status, body: bytes) -> StatusError:
 
 def hello_request(features: int, client_info: str) -> bytes:
     info = client_info.encode(errors="replace")[:MAX_FIELD_BYTES]
-    return struct.pack("<BBQH", VERSION, VERSION, features, 0) + short(info)
+    return struct.pack("<BBQH", VERSION, REQUIRED_VERSION, features, 0) + short(info)
 
 
 def superseding_hello_request(hello: bytes, client_id: int, connection: int) -> bytes:
@@ -189,6 +190,10 @@ def superseding_hello_request(hello: bytes, client_id: int, connection: int) -> 
 def parse_hello(body: bytes) -> Hello:
     _, features, _, credit_bytes, max_frame_bytes, max_body_bytes = _unpack("<BQIIII", body)
     return Hello(features, max_frame_bytes, max_body_bytes, credit_bytes)
+
+
+def parse_hello_version(body: bytes) -> int:
+    return _unpack("<B", body)[0]
 
 
 def parse_hello_epoch(body: bytes) -> int:

@@ -20,7 +20,7 @@ from typing import NoReturn
 from .. import _settings
 from .._app import App, Registry, Subscription, check_count
 from .._binary import find_binary
-from . import process, serve
+from . import serve
 from .channel import hide_descriptors
 from .serve import UsageError
 
@@ -35,8 +35,9 @@ _SWITCHES = ("--until-empty", "--behind-proxy", "--persistent", "--tls")
 _REQUIRED_FEATURES = frozenset(
     {"rules", "retire", "result", "output", "fail_delay", "priorities", "schedules", "retries", "tasks", "timeouts"}
     | {"last_attempt", "stack", "steps", "step_recovery", "step_branches", "unique_until", "unique_rules"}
+    | {"step_parallel"}
 )
-"""The features of ``leasemq work`` in version 0.11 that this package uses."""
+"""The features of ``leasemq work`` in version 0.12 that this package uses."""
 
 
 def import_app(target: str) -> App:
@@ -132,8 +133,7 @@ def _restore_hidden_settings() -> dict[str, str]:
 def _check_binary() -> None:
     features = set(os.environ.pop("LEASEMQ_WORK_FEATURES", "").split(","))
     if not _REQUIRED_FEATURES.issubset(features):
-        raise UsageError("this package needs a leasemq binary of version 0.11 or later: upgrade the binary")
-    process.lacks_step_parallel = "step_parallel" not in features
+        raise UsageError("this package needs a leasemq binary of version 0.12 or later: upgrade the binary")
 
 
 def _prepare_child() -> None:

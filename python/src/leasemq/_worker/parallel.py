@@ -23,8 +23,6 @@ class Parallel:
         self._steps = None if is_outside_job() else admit("step.parallel", async_form)
         if not isinstance(functions, Mapping) or not all(map(callable, functions.values())):
             raise self._mistake("it needs a dict of functions without arguments, such as lambdas or functools.partial")
-        if self._steps and process.lacks_step_parallel:
-            raise self._steps.decline("step.parallel needs a leasemq binary of version 0.12 or later")
         self._functions = dict(functions)
         caller = self._steps.branch if self._steps else None
         self._branches = {key: Branch(caller) for key in functions}

@@ -14,9 +14,6 @@ from typing import Any
 is_serving = False
 """This process is a worker between its startup and shutdown hooks."""
 
-lacks_step_parallel = False
-"""``leasemq work`` is that of 0.11, which neither pauses one branch alone nor marks the failures of its own release."""
-
 
 def copy_context() -> contextvars.Context:
     """Copies the current context variables. The context of decimal is mutable, so the copy gets its own."""

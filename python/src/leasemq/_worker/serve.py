@@ -147,7 +147,6 @@ class _Worker:
             | ({"every_ms": t.every_ms} if t.cron is None else {"cron": t.cron, "zone": t.zone or ""})
             | {"topic": t.topic, "tag": t.name, "body": "{}", "priority": t.priority}
             | {"skip_if_open": t.skip_if_open}
-            | {"program": t.topic}  # without it, leasemq work 0.11 would put the schedule as an operator's
             for s in subscriptions
             for t in s.tasks.values()
             if t.has_schedule

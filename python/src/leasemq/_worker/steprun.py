@@ -239,8 +239,6 @@ class Run:
         failed = kind(text, name, error=error, error_type=error_type)
         if not self._steps:
             raise failed from self._cause
-        if process.lacks_step_parallel and "saved" in stored and not self._has_stated_tries:
-            raise self._steps.decline(f"the replay of step {name!r} needs a leasemq binary of version 0.12 or later")
         if "may_be_plain" in stored and not self._has_stated_tries:
             raise self._steps.reject(
                 f"step {name!r} failed under 0.11, where the job got the function's own error: catch step.Failed, give"
