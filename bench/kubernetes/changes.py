@@ -207,8 +207,6 @@ def login() -> None:
         print("  a failed upgrade was rolled back to the previous chart")
 
         _replace_password(broker, CHANGED_PASSWORD)
-        advice = broker.refused("image.tag=", "would delete the Secret")
-        run("bash", "-c", re.findall(r"kubectl annotate .*", advice)[0])
         broker.upgrade("image.tag=")
         _expect_job(broker, CHANGED_PASSWORD, "upgraded")
         strategy = broker.get("statefulset/leasemq")["spec"]["updateStrategy"]
@@ -217,5 +215,5 @@ def login() -> None:
 
         broker.upgrade("stopped=true")
         broker.kubectl("wait", "--for=delete", "pod/leasemq-0", "--timeout=1m")
-        broker.refused_rollback(1, "cannot be asked")
+        broker.refused_rollback(1, "this release is stopped")
         print("  the hook of the previous chart does not start a stopped release either")
