@@ -94,7 +94,7 @@ func TestReaderOfAPipeThatStopsLate(t *testing.T) {
 	if again := strings.Count(left, "\n") - (all - uses); again > uses/stepShare+1 {
 		t.Errorf("%d lines came again though they were used", again)
 	}
-	all2, _ := shell(t, b, `"$0" pop --addr $1 --topic t --group other --until-empty | cat`)
+	all2, _ := shell(t, b, `"$0" pop --addr $1 --topic t --group other --create --until-empty | cat`)
 	if all2 != numbered(all) {
 		t.Errorf("a reader of everything got %d bytes, not %d, or others", len(all2), len(numbered(all)))
 	}
@@ -156,7 +156,7 @@ func TestInterruptedPopIntoAPipe(t *testing.T) {
 		ended := make(chan int, 1)
 		go func() {
 			defer to.Close()
-			ended <- run(ctx, t, []string{"pop", "--topic", "t", "--group", group, "--until-empty", "--addr", b.Addr}, nil, to, &strings.Builder{})
+			ended <- run(ctx, t, []string{"pop", "--topic", "t", "--group", group, "--create", "--until-empty", "--addr", b.Addr}, nil, to, &strings.Builder{})
 		}()
 		read, lines := 0, bufio.NewScanner(from)
 		for lines.Scan() {

@@ -221,6 +221,7 @@ func TestPopDoesNotDenyReadyMessagesThatItHasNotGot(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		b := newBroker(t)
 		commandLine(t, b, "topic create t")
+		commandLine(t, b, "group create g") // for a new group, pop would ask for the backlog earlier
 		b.server.Drop(brokertest.ToBroker, protocol.OpListBacklog, 1)
 		time.AfterFunc(time.Second, func() { // between the last pop and the note
 			at(t, b, numbered(3), "send", "--topic", "t")
