@@ -47,13 +47,14 @@ type ConsumerOptions struct {
 	// it is. RunAssigned ignores the option.
 	Priorities bool
 	// FilterTags, Start and StartAt apply when the group first reads the topic. See PopOptions. Run and RunBatch add their
-	// tags to the group's filter, and postpone jobs with other tags. If a tag cannot be added, as to a filter that an operator
+	// tags to the group's filter, and leave jobs with other tags waiting. If a tag cannot be added, as to a filter that an operator
 	// has set, a starting consumer logs that, and waits until the filter has it.
 	FilterTags []string
 	Start      Start
 	StartAt    time.Time
 	// Tasks lists all tags that the handler can run. The broker exports metrics for them, and tells operators about jobs
-	// and schedules that no worker knows; see Client.Tasks. It does not affect which messages the consumer gets.
+	// and schedules that no worker knows; see Client.Tasks. A job with another tag is still delivered; if the
+	// handler postpones it, the job is left to other consumers.
 	// task.Mux.Work sets the option, and RunAssigned ignores it.
 	Tasks []DeclaredTask
 
