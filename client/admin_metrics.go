@@ -273,7 +273,7 @@ type TaskInfo struct {
 	Other        bool   // the entry sums the tags that exceed the broker's limits
 	Declared     bool   // a worker has declared the task; see ConsumerOptions.Tasks
 	Workers      int    // the running workers that have declared it
-	Unknown      bool   // the group has workers, all of them declare their tasks, and none has this one
+	Unknown      bool   // the group has workers, and none of them has this task or tag
 
 	Jobs     TaskJobs     // only with TaskQuery.CountJobs
 	LastHour TaskAttempts // the attempts that ended in the last hour

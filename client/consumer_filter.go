@@ -14,7 +14,7 @@ import (
 
 // A pop skips the messages that its group's filter rejects, for good. A client therefore does not begin to pop with a
 // tag outside that filter. Once it has begun, it goes on, so that the filter can be narrowed before a deployment. The
-// declaration of a Consumer adds its tags to the filter, so it may get jobs with the tags of other consumers.
+// declaration of a Consumer adds its tags to the filter. A broker of 0.12 then also gives it jobs with the tags of others.
 
 // filterPollInterval is how often a waiting consumer looks at the filter.
 const filterPollInterval = 250 * time.Millisecond
@@ -36,7 +36,7 @@ func (c *Client) checkFilter(ctx context.Context, group, topic string, tags []st
 		return nil
 	case err != nil:
 		return err
-	case all > 0 && len(matched) == all && len(distinct) > all: // the broker refuses tags that omit one of the filter
+	case all > 0 && len(matched) == all && len(distinct) > all: // the broker refuses tags that both omit and add one
 		outside := slices.DeleteFunc(slices.Clone(distinct), func(tag string) bool { return slices.Contains(matched, tag) })
 		return &StatusError{Status: StatusFilterConflict, Op: Op(protocol.OpPop), Message: fmt.Sprintf(
 			"the filter of group %s lacks %q, so a pop would skip those messages for good: "+
@@ -74,10 +74,8 @@ func (r *consumerRun) declineOtherTag(j *job) bool {
 		return false
 	}
 	why := fmt.Sprintf("this worker does not run the tag %q", j.d.Tag())
-	j.state, j.outcome = jobFinished, outcome{kind: OutcomeFailed, reason: why}
-	if delay, ok := clienthook.DeclinedDelay(int(j.d.Attempt)); ok {
-		j.outcome.kind, j.outcome.delay = OutcomePostponed, delay
-	}
+	delay, _ := clienthook.DeclinedDelay(int(j.d.Attempt))
+	j.state, j.outcome = jobFinished, outcome{kind: OutcomePostponed, delay: delay, reason: why}
 	r.otherTagWarning.Do(func() {
 		r.log.Warn("postponed a job whose tag this worker lacks", "tag", j.d.Tag(), "hint", "this is normal during a deployment; "+
 			"otherwise, remove the tag with leasemq group filter, or give workers with different tags different groups")
@@ -87,7 +85,7 @@ func (r *consumerRun) declineOtherTag(j *job) bool {
 }
 
 // maxFilterConflicts is how often a pop is repeated after a new declaration, before a FILTER_CONFLICT ends the run. A new leader
-// refuses a pop with fewer tags than the filter has until the session has declared them, and two pops may be in flight.
+// of 0.12 refuses a pop with fewer tags than the filter has until the session has declared them, and two pops may be in flight.
 const maxFilterConflicts = 3
 
 func isFilterConflict(err error) bool {

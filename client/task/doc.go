@@ -41,8 +41,9 @@
 //
 // # Deployments
 //
-// Every worker of a topic must know all of its tasks, so two programs that run different tasks need different topics; see
-// [Topic]. If a worker does not know a job's task or one of its arguments, it postpones the job for a newer worker. After
+// Every worker of a topic should know all of its tasks, so give two programs that run different tasks different topics; see
+// [Topic]. A job whose task a worker does not know waits for another worker, however long that takes, and counts no attempt.
+// If a worker does not know one of a job's arguments, it postpones the job for a newer worker. After
 // about an hour of that, each further attempt fails, and the group's limit on failures ends the job. The hour is counted
 // as 135 deliveries, so a job that has postponed itself that often fails at once, and has one retry less. A missing
 // argument has its zero value. A job whose body is neither empty nor a JSON object is rejected at once.

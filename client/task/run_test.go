@@ -52,11 +52,9 @@ func TestJobsOfANewerDeploymentWaitForItsWorkers(t *testing.T) {
 		newTask := send(t, b.producer, negate, pair{A: 5})
 		wantResult(t, send(t, b.producer, add, pair{1, 2}), 3)
 		time.Sleep(9*time.Minute + 50*time.Second)
-		for _, job := range []*task.Job[int]{newArgument, newTask} {
-			view, err := b.client.InspectJob(t.Context(), job.Ref())
-			if err != nil || view.State != "retrying" || view.Attempt <= 25 {
-				t.Errorf("before the deployment, a job is %s after %d attempts, %v", view.State, view.Attempt, err)
-			}
+		view, err := b.client.InspectJob(t.Context(), newArgument.Ref())
+		if err != nil || view.State != "retrying" || view.Attempt <= 25 {
+			t.Errorf("before the deployment, a job is %s after %d attempts, %v", view.State, view.Attempt, err)
 		}
 		log := b.log.Take()
 		for _, text := range []string{`unknown task \"negate\"`, `task \"add\": cannot decode the arguments: json: unknown field \"c\"`} {
@@ -85,7 +83,6 @@ func TestJobThatNoWorkerCanRunIsDeadAfterAnHourAndTheGroupsLimit(t *testing.T) {
 		b.shortenBackOff(task.DefaultTopic)
 		began := time.Now()
 		jobs := map[string]*task.Job[task.None]{
-			`unknown task "ad"`:                       send(t, b.producer, task.New[pair]("ad"), pair{}),
 			`task "add": cannot decode the arguments`: send(t, b.producer, task.New[map[string]string]("add"), map[string]string{"a": "x"}),
 		}
 		for reason, job := range jobs {
@@ -98,6 +95,33 @@ func TestJobThatNoWorkerCanRunIsDeadAfterAnHourAndTheGroupsLimit(t *testing.T) {
 			if took := letter.DiedAt.Sub(began); letter.Failures != 25 || took < time.Hour || took > 62*time.Minute {
 				t.Errorf("%s: dead after %v and %d failures", reason, took, letter.Failures)
 			}
+		}
+	})
+}
+
+func TestJobOfAnUnknownTaskWaitsForItsWorkerAndUsesUpNothing(t *testing.T) {
+	negate := task.NewWithResult[pair, string]("negate", task.Retries(0))
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		b.startWorker(addingMux())
+		b.shortenBackOff(task.DefaultTopic)
+		time.Sleep(time.Second)
+		job := send(t, b.producer, negate, pair{})
+		time.Sleep(65 * time.Minute)
+		list, err := b.client.Tasks(t.Context(), client.TaskQuery{Troubled: true})
+		if check(t, err); len(list.Tasks) != 1 || list.Tasks[0].Name != "negate" || !list.Tasks[0].Unknown {
+			t.Errorf("the troubled tasks are %+v", list.Tasks)
+		}
+
+		var mux task.Mux
+		task.HandleWithResult(&mux, negate, func(ctx context.Context, _ pair) (string, error) {
+			d := task.Delivery(ctx)
+			return fmt.Sprintf("attempt %d, %d failures", d.Attempt, d.Failures), nil
+		})
+		began := time.Now()
+		b.startWorker(&mux)
+		wantResult(t, job, "attempt 1, 0 failures")
+		if took := time.Since(began); took > time.Second {
+			t.Errorf("the job was done %v after its worker had started", took)
 		}
 	})
 }

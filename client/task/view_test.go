@@ -76,7 +76,7 @@ func TestAScheduleReportsItsLastRunAndThatNoWorkerDeclaresIt(t *testing.T) {
 		want := func(lastRun string, undeclared bool) {
 			t.Helper()
 			time.Sleep(61 * time.Second)
-			synctest.Wait() // a postponement ends at this very instant, and the job is leased until the worker repeats it
+			synctest.Wait()
 			list, err := b.client.Schedules(t.Context(), "")
 			if check(t, err); list[0].LastRun != lastRun || list[0].Undeclared != undeclared {
 				t.Errorf("got %+v, want %s and %t", list[0], lastRun, undeclared)
@@ -87,6 +87,6 @@ func TestAScheduleReportsItsLastRunAndThatNoWorkerDeclaresIt(t *testing.T) {
 		stop()
 		want("ready", false)
 		b.startWorker(&after)
-		want("retrying", true) // the worker has postponed the job of the unknown task
+		want("ready", true) // the job of the unknown task waits for a worker
 	})
 }

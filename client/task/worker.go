@@ -27,7 +27,7 @@ const (
 
 // The advice in the log for a job that a worker cannot run.
 const (
-	hintUnknownTask = "programs that run different tasks need different topics"
+	hintUnknownTask = "start a worker that has the task, or cancel the job"
 	hintSteps       = "deploy a version of the task that can continue the job, or cancel the job"
 	hintArguments   = "the sender's arguments do not fit the task; correct the sender, and cancel the job"
 )
@@ -51,7 +51,8 @@ func (w *worker) handle(ctx context.Context, d *client.Delivery) error {
 	}
 	r := w.routes[d.Tag()]
 	if r == nil {
-		return w.decline(d, fmt.Errorf("unknown task %q", d.Tag()), hintUnknownTask)
+		delay, _ := clienthook.DeclinedDelay(int(d.Attempt)) // the job waits for its worker, however long that takes
+		return w.postpone(d, fmt.Errorf("unknown task %q", d.Tag()), hintUnknownTask, delay)
 	}
 	if d.HasSteps && !r.hasSteps {
 		return w.decline(d, r.wrap(attempt.ErrUndeclared), hintSteps)
@@ -90,6 +91,10 @@ func (w *worker) decline(d *client.Delivery, why error, hint string) error {
 	if !ok {
 		return &declined{why, []error{ErrCannotRun}}
 	}
+	return w.postpone(d, why, hint, delay)
+}
+
+func (w *worker) postpone(d *client.Delivery, why error, hint string, delay time.Duration) error {
 	if w.shouldWarn(d.Tag()) {
 		w.log.Warn("postponed a job that this worker cannot run", "topic", d.Topic, "id", d.ID, "error", why,
 			"hint", "this is normal during a deployment; otherwise, "+hint)

@@ -10,10 +10,7 @@ const (
 )
 
 // DeclinedDelay returns the delay of a job that a worker cannot run. If ok is false, the job has been postponed for too long,
-// and the attempt must fail.
+// and the attempt must fail, unless the worker merely lacks the job's tag.
 func DeclinedDelay(attempt int) (delay time.Duration, ok bool) {
-	if attempt > maxPostponedAttempts {
-		return 0, false
-	}
-	return min(time.Duration(attempt)*time.Second, maxPostponement), true
+	return min(time.Duration(attempt)*time.Second, maxPostponement), attempt <= maxPostponedAttempts
 }
