@@ -17,8 +17,8 @@ import (
 
 // A group has one filter per topic, and skips every message that does not match it. The broker would serve a consumer
 // that asks for more tags, but RocketMQ clients have no way to learn that they miss some. The gateway therefore refuses
-// every consumer whose tags differ from the filter. It changes the filter only as widen.go describes: the broker cannot
-// keep messages with a new tag away from the consumers that do not ask for it.
+// every consumer with a tag that the filter lacks. It changes the filter only as widen.go describes. A consumer with fewer
+// tags gets its own messages, and the others wait.
 
 // ErrSQLFilter refuses a consumer with an SQL filter.
 var ErrSQLFilter = Refuse(BadFilter, "SQL filters are not supported: the broker filters by tag only, as in A || B")
@@ -61,7 +61,7 @@ type matchedFilter struct {
 	at   time.Time
 }
 
-// CheckFilter refuses a consumer whose tags differ from the group's filter. No tags stand for all messages.
+// CheckFilter refuses a consumer that asks for messages which the group's filter skips. No tags stand for all messages.
 func (u *Upstream) CheckFilter(ctx context.Context, sub Subscription, consumer string, tags []string) error {
 	tags = slices.Sorted(slices.Values(tags))
 	if cached, ok := u.filters.Load(sub); ok {
@@ -84,6 +84,8 @@ func (u *Upstream) CheckFilter(ctx context.Context, sub Subscription, consumer s
 		return err
 	case len(matched) == all && len(tags) == all:
 		u.noteFilter(sub, tags)
+		return nil
+	case len(tags) > 0 && len(matched) == len(tags):
 		return nil
 	case all == 1 && len(matched) == 0 && conn.hasUnsubscribed(ctx, sub):
 		return Refuse(BadFilter, "the group has unsubscribed from the topic, and skips all its messages; "+

@@ -12,8 +12,8 @@ import (
 )
 
 // With Options.WidenFilters, a consumer that asks for all tags of its group's filter and for further ones widens that
-// filter. The wider filter would stop the consumers with the old tags, so the gateway waits until they are gone. They
-// may use another gateway or none, so it asks the broker about them.
+// filter. On a broker of 0.12, the wider filter would stop the consumers with the old tags, so the gateway waits until they
+// are gone. They may use another gateway or none, so it asks the broker about them.
 
 const (
 	// widenPause is the time that old consumers get to reconnect, in case the gateway has just started.
