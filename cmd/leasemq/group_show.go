@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -64,23 +65,42 @@ func (g *groupShown) correctDead(x *client.Backlog) {
 }
 
 type groupShown struct {
-	Name            string       `json:"name"`
-	ID              uint32       `json:"id"`
-	Version         uint64       `json:"version"`
-	IdleMs          uint64       `json:"idle_ms"` // time since the group last had a session
-	Rules           *rulesShown  `json:"rules"`
-	Sources         sourcesShown `json:"sources,omitempty"`
-	Sessions        []sessionRow `json:"sessions"`
-	Topics          []topicWork  `json:"topics,omitempty"` // the backlog per topic
-	Demand          uint64       `json:"demand"`
-	Cursors         []cursorRow  `json:"cursors"`
-	Dead            uint64       `json:"dead_letters"`
-	SessionsLeftOff uint32       `json:"sessions_left_off,omitempty"`
-	CursorsLeftOff  uint32       `json:"cursors_left_off,omitempty"`
-	HeldUpBy        []string     `json:"held_up_by,omitempty"`
-	Unsubscribed    []string     `json:"unsubscribed,omitempty"` // topics
+	Name            string        `json:"name"`
+	ID              uint32        `json:"id"`
+	Version         uint64        `json:"version"`
+	IdleMs          uint64        `json:"idle_ms"` // time since the group last had a session
+	Rules           *rulesShown   `json:"rules"`
+	Sources         sourcesShown  `json:"sources,omitempty"`
+	Sessions        []sessionRow  `json:"sessions"`
+	Topics          []topicWork   `json:"topics,omitempty"` // the backlog per topic
+	Demand          uint64        `json:"demand"`
+	Cursors         []cursorRow   `json:"cursors"`
+	Dead            uint64        `json:"dead_letters"`
+	SessionsLeftOff uint32        `json:"sessions_left_off,omitempty"`
+	CursorsLeftOff  uint32        `json:"cursors_left_off,omitempty"`
+	HeldUpBy        []string      `json:"held_up_by,omitempty"`
+	Unsubscribed    []string      `json:"unsubscribed,omitempty"` // topics
+	UnwantedTags    []unwantedTag `json:"tags_without_worker,omitempty"`
 
 	holdups []summary.Holdup
+}
+
+// unwantedTag is a tag whose jobs wait because no running worker has it.
+type unwantedTag struct {
+	Topic string `json:"topic"`
+	Tag   string `json:"tag"`
+}
+
+// unwantedTags returns those tags of a group that the user may see.
+func unwantedTags(ctx context.Context, c *client.Client, group string) (tags []unwantedTag, err error) {
+	_, unknown, err := summary.TroubledTasks(ctx, c, group)
+	if errors.Is(err, client.ErrNotAllowed) {
+		return nil, nil
+	}
+	for _, x := range unknown {
+		tags = append(tags, unwantedTag{x.Topic, x.Name})
+	}
+	return tags, err
 }
 
 func (a *app) groupShow() *cobra.Command {
@@ -125,6 +145,9 @@ func (a *app) groupShow() *cobra.Command {
 				g.Topics = append(g.Topics, topicWork{Topic: x.Topic, Leased: x.Leased, Waiting: x.Waiting, openWork: workOf(x), KeptLog: x.KeptLog, KeptWhy: x.KeptWhy})
 			}
 			if g.Unsubscribed, err = unsubscribedTopics(ctx, c, backlog); err != nil {
+				return err
+			}
+			if g.UnwantedTags, err = unwantedTags(ctx, c, info.Name); err != nil {
 				return err
 			}
 			return a.print(g, func(w io.Writer) { g.text(w) })
@@ -218,8 +241,15 @@ func (g *groupShown) text(w io.Writer) {
 
 // explainHoldups prints why the backlog of the group does not start.
 func (g *groupShown) explainHoldups(w io.Writer) {
-	if len(g.holdups) > 0 {
+	if len(g.holdups)+len(g.UnwantedTags) > 0 {
 		fmt.Fprintln(w)
+	}
+	for _, x := range g.UnwantedTags {
+		fmt.Fprintf(w, "No running worker has the tag %q of %s. Its jobs wait for one", x.Tag, x.Topic)
+		if g.Rules.Ordered {
+			fmt.Fprint(w, ", and block their order keys")
+		}
+		fmt.Fprintf(w, ": see leasemq task list --group %s\n", g.Name)
 	}
 	for _, h := range g.holdups {
 		fmt.Fprintf(w, "Held up by %s: %s\n", h.Name, h.Text)

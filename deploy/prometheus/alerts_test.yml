@@ -999,6 +999,28 @@ tests:
               command: leasemq task list --group g
               runbook: docs/monitoring.md#jobs-fail-or-run-twice
 
+  - name: LeasemqTagWithoutWorker
+    interval: 1m
+    input_series:
+      - {series: 'leasemq_task_without_worker{group="g",task="refund"}', values: 1x30}
+      - {series: 'leasemq_task_without_worker{group="g"}', values: 1x30}
+      - {series: 'leasemq_task_without_worker{group="deployed",task="refund"}', values: 1x10 stale}
+    alert_rule_test:
+      - {alertname: LeasemqTagWithoutWorker, eval_time: 10m, exp_alerts: []}
+      - alertname: LeasemqTagWithoutWorker
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, group: g, task: refund}
+            exp_annotations:
+              summary: No running worker of g has the tag refund. Those jobs wait, and can block their order keys.
+              command: leasemq group show g
+              runbook: docs/monitoring.md#a-backlog-grows
+          - exp_labels: {severity: warning, group: g}
+            exp_annotations:
+              summary: No running worker of g has the tag of some jobs. Those jobs wait, and can block their order keys.
+              command: leasemq group show g
+              runbook: docs/monitoring.md#a-backlog-grows
+
   - name: LeasemqTaskFailing keeps firing through a fail-over
     interval: 1m
     input_series:

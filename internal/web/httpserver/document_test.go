@@ -66,6 +66,10 @@ func (*telling) MeasureTasks(func(string) bool) []broker.TaskMeasures {
 	return []broker.TaskMeasures{x}
 }
 
+func (*telling) UnwantedTags(func(string) bool) []broker.UnwantedTag {
+	return []broker.UnwantedTag{{Group: "g", Topic: "t", Tag: "refund"}}
+}
+
 // metricNames returns all metrics of the broker, as Prometheus sees them.
 func metricNames(t *testing.T) map[string]*dto.MetricFamily {
 	t.Helper()

@@ -20,8 +20,10 @@ var (
 		"Time from when a job was sent or due to its first delivery. Large pops are sampled.", "group", "topic", "task")
 	taskAttempt = desc("leasemq_task_attempt_seconds",
 		"Time from the delivery of a job to the end of the attempt, also a failed one. Postponements are left out.", "group", "topic", "task")
-	taskLeased  = desc("leasemq_task_messages_leased", "Leased jobs.", "group", "topic", "task")
-	taskWorkers = desc("leasemq_task_workers", "Live sessions that have declared the task.", "group", "topic", "task")
+	taskLeased   = desc("leasemq_task_messages_leased", "Leased jobs.", "group", "topic", "task")
+	taskWorkers  = desc("leasemq_task_workers", "Live sessions that have declared the task.", "group", "topic", "task")
+	taskUnwanted = desc("leasemq_task_without_worker",
+		"1 while jobs wait because the group has no running worker with their tag. Otherwise the series is absent.", "group", "topic", "task")
 )
 
 // tasksCollector exports the measurements of tasks. The broker limits their number, and only workers can add one.
@@ -51,6 +53,19 @@ func (c tasksCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
+// unwantedCollector exports the tags whose jobs wait for a worker.
+type unwantedCollector []broker.UnwantedTag
+
+func (c unwantedCollector) Describe(chan<- *prometheus.Desc) {}
+
+func (c unwantedCollector) Collect(ch chan<- prometheus.Metric) {
+	for _, x := range c {
+		if utf8.ValidString(x.Tag) {
+			ch <- gauge(taskUnwanted, 1, x.Group, x.Topic, x.Tag)
+		}
+	}
+}
+
 // taskMetrics serves /metrics/tasks: the metrics of the tasks of the groups and topics that match the query.
 func (s *Server) taskMetrics(w http.ResponseWriter, r *http.Request) {
 	groups, topics, err := readPatterns(r.URL.RawQuery)
@@ -59,11 +74,13 @@ func (s *Server) taskMetrics(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	var tasks tasksCollector
+	var unwanted unwantedCollector
 	asked := s.withBroker(func(b Broker) {
 		if engine, ok := b.(interface {
 			MeasureTasks(match func(group string) bool) []broker.TaskMeasures
+			UnwantedTags(match func(group string) bool) []broker.UnwantedTag
 		}); ok {
-			tasks = engine.MeasureTasks(groups.match)
+			tasks, unwanted = engine.MeasureTasks(groups.match), engine.UnwantedTags(groups.match)
 		}
 	})
 	if !asked {
@@ -72,5 +89,6 @@ func (s *Server) taskMetrics(w http.ResponseWriter, r *http.Request) {
 	}
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(slices.DeleteFunc(tasks, func(x broker.TaskMeasures) bool { return topics != nil && !topics.match(x.Topic) }))
+	registry.MustRegister(slices.DeleteFunc(unwanted, func(x broker.UnwantedTag) bool { return topics != nil && !topics.match(x.Topic) }))
 	promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(w, r)
 }

@@ -182,6 +182,15 @@ groups:
           summary: More than half of the attempts of the task {{ $labels.task }} in {{ $labels.group }} fail.
           command: leasemq task list --group {{ $labels.group }}
           runbook: docs/monitoring.md#jobs-fail-or-run-twice
+      # The label task is empty for a name that only a sender has used.
+      - alert: LeasemqTagWithoutWorker
+        expr: leasemq_task_without_worker > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "No running worker of {{ $labels.group }} has {{ with $labels.task }}the tag {{ . }}{{ else }}the tag of some jobs{{ end }}. Those jobs wait, and can block their order keys."
+          command: leasemq group show {{ $labels.group }}
+          runbook: docs/monitoring.md#a-backlog-grows
       # With a long back-off, failures can be too rare for the alerts above. The last condition leaves out groups
       # that only postpone their jobs.
       - alert: LeasemqJobsRetrying
