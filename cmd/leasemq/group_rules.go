@@ -282,8 +282,7 @@ func (s *rulesShown) MarshalJSON() ([]byte, error) {
 	return append(append([]byte{'{'}, b.Bytes()[1:]...), '}'), nil
 }
 
-func (s *rulesShown) text(w io.Writer) {
-	var sources plumbing.Sources
+func (s *rulesShown) text(w io.Writer, sources plumbing.Sources) {
 	r := (*protocol.GroupRules)(s)
 	for i := range protocol.Rules {
 		x := &protocol.Rules[i]

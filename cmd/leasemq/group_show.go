@@ -65,6 +65,8 @@ func (g *groupShown) correctDead(x *client.Backlog) {
 }
 
 type groupShown struct {
+	ruleSources plumbing.Sources
+
 	Name            string        `json:"name"`
 	ID              uint32        `json:"id"`
 	Version         uint64        `json:"version"`
@@ -131,6 +133,7 @@ func (a *app) groupShow() *cobra.Command {
 				return err
 			}
 			g.Sources = showSources(sources)
+			g.ruleSources = sources
 			g.holdups = summary.Holdups(summary.ByGroup(backlog)[info.Name])
 			g.HeldUpBy = summary.Causes(g.holdups)
 			if g.Demand, err = plumbing.GroupDemand(ctx, c, info.Name); err != nil {
@@ -203,7 +206,7 @@ func shown(info *protocol.ShowGroupAnswer, stalled map[uint64]time.Duration) *gr
 
 func (g *groupShown) text(w io.Writer) {
 	fmt.Fprintf(w, "group %s\n", g.Name)
-	g.Rules.text(w)
+	g.Rules.text(w, g.ruleSources)
 	g.Sources.text(w)
 	fmt.Fprintf(w, "idle, without a session\t%s\n", spelled(g.IdleMs))
 	fmt.Fprintf(w, "demand, in handlers\t%d\n", g.Demand)
