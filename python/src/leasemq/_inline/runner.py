@@ -206,7 +206,7 @@ def _explain(attempt: Attempt, error: BaseException | None, blocking: bool) -> B
     explained: BaseException
     if attempt.steps and error is attempt.steps.error_of_attempt(error):
         error = attempt.steps.override(error)  # the hooks have got the error of a failed try, which is retried
-    if attempt.timeout_text.startswith("step ") and error and attempt.is_stopped_by(error):
+    if attempt.is_step_overdue and error and attempt.is_stopped_by(error):
         return None  # the job learns of the timeout of a step, and may handle it
     if attempt.timeout_text and (attempt.noticed if error is None else attempt.is_stopped_by(error)):
         explained = TimeoutError(f"{attempt.task}: {attempt.timeout_text}")

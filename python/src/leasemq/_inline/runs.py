@@ -41,6 +41,7 @@ class Runs:
             line, attempt = late[names[0]]
             if not attempt.cause:
                 self.overdue = line | timeout_fields(line["timeout_ms"])
+                attempt.is_step_overdue = True
                 attempt.stop("timeout", f"step {line['name']!r}: {self.overdue['error']}")
 
     def advice(self) -> str:

@@ -84,6 +84,7 @@ class Attempt(Link):
         self.batch: Sequence[Attempt] = ()  # the jobs with which it has left a BatchQueue
         self.interrupt: Callable[[], object] | None = None  # cancels the job's asyncio task, from any thread
         self.timeout_text = ""  # set if the job has to stop because it is too slow, which counts as a failure
+        self.is_step_overdue = False  # the timeout is that of a step of an inline job, and not that of its task
         self._timeout_place: dict[str, object] = {}
         self.queue: int | None = line.get("queue")
         self.returned_error: BaseException | None = (
