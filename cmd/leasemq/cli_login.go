@@ -154,7 +154,7 @@ func (r refusal) Unwrap() error { return r.StatusError }
 // notAllowed returns advice to append to an error about a missing right, or "" for any other error.
 func notAllowed(err error) string {
 	refused, ok := errors.AsType[*client.StatusError](err)
-	if !ok {
+	if !ok || protocol.Opcode(refused.Op) == protocol.OpDeclare { // a worker's refusal can end with a command to copy
 		return ""
 	}
 	if refused.Reason == client.ReasonCreateDenied || refused.Status == client.StatusNotAllowed && refused.Reason != client.ReasonNotGrantable {
