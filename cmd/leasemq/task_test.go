@@ -33,6 +33,7 @@ func TestOneCommandAnswersEachQuestionAboutTasks(t *testing.T) {
 		add("charge", 0, errors.New("no route \x1b[2J"), task.Retries(0))
 		add("render", 30*time.Second, nil)
 		add("hang", time.Hour, nil)
+		add("crop", 0, nil)
 		add("nightly", 0, client.ErrReject("disk full"), task.Cron("* * * * *", ""))
 		ctx, stop := context.WithCancel(t.Context())
 		c, ended := dial(t, b), make(chan error)
@@ -45,6 +46,7 @@ func TestOneCommandAnswersEachQuestionAboutTasks(t *testing.T) {
 			at(t, b, fmt.Sprintf(`{"order_id":%d}`, 17+i), "send", "--topic", "tasks", "--tag", name)
 		}
 		at(t, b, "{}", "send", "--topic", "tasks", "--tag", "render", "--delay", "1h")
+		at(t, b, `{"size":1}`, "send", "--topic", "tasks", "--tag", "crop")
 		time.Sleep(80 * time.Second)
 
 		want := func(pattern string, args ...string) {
@@ -59,7 +61,7 @@ func TestOneCommandAnswersEachQuestionAboutTasks(t *testing.T) {
 		want(`"task":"hang","workers":1,"ready":0,"blocked":0,"leased":1`, "task", "list", "-o", "json")
 		want(` hang `, "lease", "list")
 		want(` render `, "delay", "list", "--topic", "tasks")
-		want(`resize +unknown task "resize"`, "retry", "list")
+		want(`crop +task "crop": cannot decode`, "retry", "list")
 		want(`^\S+ .* tasks  charge  tasks: dead  {"order_id":17}\n$`, "message", "search", "order_id:17", "--topic", "tasks")
 		want(`%DLQ%tasks  charge  copy of a dead letter`, "message", "search", "order_id:17")
 		id, _, _ := strings.Cut(at(t, b, "", "message", "search", "order_id:18").stdout, " ")

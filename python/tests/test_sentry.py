@@ -58,7 +58,7 @@ def test_each_failure_is_reported_once_with_its_own_scope(project, sender, kind,
     assert reported == [(name, user, [name], ids[name]) for name, user in users.items()]
 
 
-def test_timeouts_and_unknown_tasks_are_reported_once_with_log_capture(project, sender):
+def test_timeouts_and_unknown_arguments_are_reported_once_with_log_capture(project, sender):
     tasks = """
         import leasemq._worker.call
         leasemq._worker.call._MAX_POSTPONED_ATTEMPTS = 0
@@ -79,13 +79,15 @@ def test_timeouts_and_unknown_tasks_are_reported_once_with_log_capture(project, 
     """
     setup = SETUP.format(integrations="[LoggingIntegration(event_level=logging.ERROR)]")
     project.write(setup + RECIPE + textwrap.dedent(tasks))
-    ids = [sender.send("tasks", {}, tag=name).id for name in ("waits", "polls", "unknown", "unknown", "logs")]
+    jobs = [("waits", {}), ("polls", {}), ("logs", {"new": 1}), ("logs", {"new": 1}), ("logs", {})]
+    ids = [sender.send("tasks", arguments, tag=name).id for name, arguments in jobs]
     events = [json.loads(line) for line in project.drain()]
     reported = [
         (event.get("tags", {}).get("leasemq.tag", ""), event["exception"]["values"][-1]["value"]) for event in events
     ]
     timeout = "the attempt exceeded its timeout of 1s"
-    assert sorted(reported) == 2 * [("", 'unknown task "unknown"')] + [("polls", timeout), ("waits", timeout)]
+    assert sorted(reported)[2:] == [("polls", timeout), ("waits", timeout)]
+    assert all(not tag and "cannot decode the arguments" in error for tag, error in sorted(reported)[:2])
     assert len({event["contexts"]["trace"]["trace_id"] for event in events}) == len(events)
     logs = " ".join(event["contexts"]["leasemq"]["log"] for event in events)
     assert all(job_id in logs for job_id in ids[:4])

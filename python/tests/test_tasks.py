@@ -328,7 +328,8 @@ def test_an_older_deployment_leaves_new_jobs_to_the_next(project, sender, capfd)
     calls = [("greet", {"name": "old"}), ("greet", {"name": "new", "loud": True}), ("wave", b"")]
     sent = [sender.send("tasks", body, tag=f"worker.{name}") for name, body in calls]
     old = project.start()
-    wait_for(lambda: [sender.status(job).state for job in sent] == ["done", "retrying", "retrying"], "postponements")
+    wait_for(lambda: [sender.status(job).state for job in sent[:2]] == ["done", "retrying"], "the postponement")
+    wait_for(lambda: '"worker.wave"' in project.broker.run("group", "show", "tasks"), "the unknown task")
     old.terminate()
     assert old.wait(PATIENCE) == 0
     log = capfd.readouterr().err
@@ -564,7 +565,7 @@ def test_a_worker_declares_its_tasks_and_says_why_it_cannot_run_a_job(project, s
     calls = [("wave", b"{}"), ("greet", b'{"loud": true}'), ("greet", b"Ada"), ("greet", b'{"name":')]
     sent = [sender.send("tasks", body, tag=f"worker.{name}") for name, body in calls]
     project.start()
-    wait_for(lambda: [sender.status(job).state for job in sent] == ["retrying", "retrying", "dead", "dead"], "attempts")
+    wait_for(lambda: [sender.status(job).state for job in sent] == ["ready", "retrying", "dead", "dead"], "attempts")
     assert "they are not a JSON object" in sender.status(sent[2]).error
 
     def times_out_with(job, reason):  # the job is leased for a moment now and then

@@ -52,8 +52,6 @@ func TestQuestionsOfAnIncidentAreAnsweredWithinTwoClicks(t *testing.T) {
 	b.showsRow("shop.render")
 	b.show("delayed?topic=tasks")
 	b.showsRow(consoletest.LongTask)
-	b.show("retrying?group=tasks")
-	b.showsRow("shop.resize", "unknown task")
 
 	b.do(`document.getElementById("search").select()`)
 	b.keys("order_id:17\r")

@@ -242,9 +242,9 @@ class Attempt(Link):
         return self.task is not None and self.task.retries is not None and self.job.failures >= self.task.retries
 
     def _decline(self, error: CannotRun) -> dict[str, object]:
-        """Leaves the job to a newer worker. If none comes, the job fails until the group's limit makes it dead."""
+        """Leaves the job to a newer worker. If none comes, a job of a known task fails until it is dead."""
         job, text = self.job, _shorten(error)
-        if job.attempt > _MAX_POSTPONED_ATTEMPTS:
+        if self.task and job.attempt > _MAX_POSTPONED_ATTEMPTS:
             shown = CannotRun(text)  # without the frames of this package
             _log_error(logging.ERROR, shown, "%s failed: %s", self._name(), text, log=_worker_log)
             return {"type": "fail", "error": text, "ignore_retries": True}
