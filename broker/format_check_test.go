@@ -121,7 +121,17 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 			return 9
 		}
 		return 5
-	case codec.TypeKeyRate, codec.TypeOtherSites, codec.TypeSources:
+	case codec.TypeSources:
+		var r codec.Sources
+		decode(&r)
+		if slices.ContainsFunc(r.Entries, func(x codec.SourceEntry) bool {
+			return x.Kind > uint8(protocol.SourceHandedBack) && x.Kind < codec.SourceStatedValue || x.Kind > codec.SourceOverriddenValue ||
+				r.Topic != 0 && x.Kind != uint8(protocol.SourceOperator)
+		}) {
+			return 16
+		}
+		return 15
+	case codec.TypeKeyRate, codec.TypeOtherSites:
 		return 15
 	case codec.TypeFilter, codec.TypeKeyLimit, codec.TypeGrantByKey:
 		return 5

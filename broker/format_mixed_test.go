@@ -51,6 +51,7 @@ func TestMixedDirectory(t *testing.T) {
 		r.writeStatedRules(prefix + "stated")
 		r.writeKeyRates(prefix + "quotas")
 		r.writeUniqueRules(prefix + "tagged")
+		r.writeWorker(prefix + "worker")
 		r.writeTaskGroups(prefix + "tasks")
 		r.writeInterruptions(prefix + "interrupted")
 		r.writeReaders(prefix)
@@ -71,7 +72,8 @@ func TestMixedDirectory(t *testing.T) {
 	wantAllRecordsOf(t, dir, 12)
 	wantAllOfVersion14(t, dir)
 	wantAllOfVersion15(t, dir)
-	wantRows(t, dir, codec.RowTaskGroups, codec.RowKeyTag)
+	wantAllRecordsOf(t, dir, 16)
+	wantRows(t, dir, codec.RowWorker, codec.RowTaskGroups, codec.RowKeyTag)
 	wantChangedRecordsOfVersion10(t, dir)
 	wantRowsOfVersion9(t, dir)
 	if *newArchive != "" {

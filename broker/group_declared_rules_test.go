@@ -106,6 +106,15 @@ func (f *deployment) failUntilDead(session uint64) (attempts int) {
 	}
 }
 
+// writeWorker leaves a worker that states a limit on failures, in a group whose sessions last.
+func (r *rig) writeWorker(name string) {
+	c, rules := r.dialWithFeatures(), protocol.GroupRules{MaxFailures: 3, SessionTimeoutMs: protocol.MaxSessionTimeoutMs}
+	d := protocol.DeclareRequest{Create: true, Group: name, Topic: name, Rules: rules.Values()}
+	c.ok(protocol.OpDeclare, 0, &d, nil)
+	d.Session = c.register(name, "worker").Session
+	c.ok(protocol.OpDeclare, 0, &d, nil)
+}
+
 func TestAFailedAttemptMeetsTheLimitThatItsSessionStates(t *testing.T) {
 	t.Parallel()
 	f := newDeployment(t, nil)

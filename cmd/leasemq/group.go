@@ -56,7 +56,7 @@ func (a *app) groupChange(verb, done, short string) *cobra.Command {
 	c.Long = short + `.
 
 A rule that you name overrides what workers declare, until 'leasemq group update --hand-back RULE'.
-The values of --profile stay only until a worker states another.`
+The values of --profile apply unless a worker states another.`
 	var existing ifNotExists
 	var handBack handBackFlag
 	if verb == "create" {

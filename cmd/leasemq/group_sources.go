@@ -58,7 +58,7 @@ func (s sourcesShown) text(w io.Writer) {
 		{protocol.SourceWorkers, "declared by workers"},
 		{protocol.SourceProfile, "from the workers' profile"},
 		{protocol.SourceHandedBack, "handed back to workers"},
-		{protocol.SourceStored, "stored until workers declare it"},
+		{protocol.SourceStored, "stored unless workers declare it"},
 	} {
 		var flags []string
 		for i := range protocol.Rules {

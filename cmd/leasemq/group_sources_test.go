@@ -92,6 +92,34 @@ func TestCommandsShowTheSourcesAndHandSettingsBack(t *testing.T) {
 	})
 }
 
+func TestTheCommandsInTheRefusalOfAWorkerWithoutTagsLetItStart(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		for flag, want := range map[string]uint64{"--keep": 1, "--all": 2} {
+			b := newBroker(t)
+			work := func(tags ...string) (handled uint64, err error) {
+				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+				defer cancel()
+				k := dial(t, b).Consumer("billing", "orders", client.ConsumerOptions{Create: true, FilterTags: tags})
+				err = k.Run(ctx, func(context.Context, *client.Delivery) error { return nil })
+				return k.Stats().Handled, err
+			}
+			if _, err := work("paid"); err != nil {
+				t.Fatal(err)
+			}
+			at(t, b, "", "send", "--topic", "orders", "--tag", "paid", "1")
+			at(t, b, "", "send", "--topic", "orders", "--tag", "refund", "2")
+			command := "group filter billing --topic orders " + flag
+			if _, err := work(); err == nil || !strings.Contains(err.Error(), "leasemq "+command) {
+				t.Fatalf("the worker without tags ended with %v", err)
+			}
+			at(t, b, "", strings.Fields(command)...)
+			if handled, err := work(); err != nil || handled != want {
+				t.Errorf("after %s, the worker handled %d jobs, want %d: %v", flag, handled, want, err)
+			}
+		}
+	})
+}
+
 func TestExportKeepsTheValuesOfAProfileFromBecomingTheOperators(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		b, other := newBroker(t), newBroker(t)
