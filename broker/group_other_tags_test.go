@@ -288,3 +288,32 @@ func TestJobsThatWereSetAsideSurviveChangesOfTheirGroup(t *testing.T) {
 		c.wantFirstAttempts(s, "b", 1, "second")
 	}
 }
+
+func TestAnOrderedKeyGoesOnWhenAnUrgentJobWithAnotherTagOvertakesOneThatWasSetAside(t *testing.T) {
+	t.Parallel()
+	_, c, s := prioritiesRig(t, protocol.GroupRules{Ordered: true})
+	c.pop(popWithTags(s, 1, "a", "b"))
+	c.send("jobs", keyedJob("k", "b", "normal"))
+	c.wantFirstAttempts(s, "a", 10)
+	urgent := prioritized("high", "urgent")
+	urgent.OrderKey, urgent.Tag = "k", "a"
+	c.send("jobs", urgent)
+	c.wantFirstAttempts(s, "b", 10)
+	c.ack(s, c.wantFirstAttempts(s, "a", 10, "urgent")...)
+	c.wantFirstAttempts(s, "b", 10, "normal")
+}
+
+func TestAnOrderedKeyGoesOnWhenADeadJobIsRetriedBeforeOneThatWasSetAside(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, nil)
+	c, s := r.sharedGroup(protocol.GroupRules{Ordered: true, MaxFailures: 1})
+	c.send("jobs", keyedJob("k", "a", "first"), keyedJob("k", "b", "second"))
+	c.ok(protocol.OpFail, 0, failRequest(s, c.wantFirstAttempts(s, "a", 10, "first")[0], "declined", ""), nil)
+	c.wantFirstAttempts(s, "a", 10)
+	c.retryOnlyDeadLetter()
+	c.wantFirstAttempts(s, "b", 10)
+	p := c.pop(popWithTags(s, 10, "a"))
+	r.want(c.bodiesOf(p), "first")
+	c.ack(s, receipts(&p)...)
+	c.wantFirstAttempts(s, "b", 10, "second")
+}

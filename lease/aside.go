@@ -12,7 +12,8 @@ import (
 // some of those messages offered for the time of its plan.
 //
 // All of this is derived state. Only a message that keeps its place (entry.inPlace) is set aside, so a snapshot or a replay
-// makes it ready again. In an ordered group it blocks its key, as a retrying message does.
+// makes it ready again. In an ordered group it blocks its key, as a retrying message does. An ordered key therefore has at
+// most one such message, because two would block each other forever.
 
 // asideSet holds the messages of one subscription that are set aside.
 type asideSet struct {
@@ -43,7 +44,7 @@ type asideMessage struct {
 // SetAside sets a message with a tag hash aside, if it is ready after a grant that was undone.
 func (t *Table) SetAside(slot uint32, queue uint16, offset, tag uint64) {
 	i, e := t.lookup(slot, queue, offset)
-	if e == nil || !e.inPlace() || !e.ready {
+	if e == nil || !e.inPlace() || !e.ready || t.isBlockedWithoutLease(i) {
 		return
 	}
 	set := t.aside[slot]
@@ -76,6 +77,17 @@ func (s *asideSet) ensureLine(name asideName) *asideLine {
 	line := &asideLine{name: name}
 	line.turn, s.lines[name] = queues[name.queue].PushBack(line), line
 	return line
+}
+
+// isBlockedWithoutLease reports whether the key of the ready entry i has no room, although none of its messages is leased.
+// That is so while another message of an ordered key is set aside.
+func (t *Table) isBlockedWithoutLease(i uint32) bool {
+	l := t.keyQueueOf(i)
+	if l == 0 {
+		return false
+	}
+	room, leased, _ := t.leaseRoomOfKey(t.keyQueues.At(l).key)
+	return room == 0 && leased == 0
 }
 
 // makeUnready undoes makeReady.
@@ -169,7 +181,11 @@ func (t *Table) OfferAside(slot uint32, o Offer, plan func()) {
 	t.OnReady = onReady
 	plan()
 	for _, i := range ready {
-		if _, isLeft := set.byEntry[i]; isLeft && t.aside[slot] == set && t.entries.At(i).ready {
+		switch _, isLeft := set.byEntry[i]; {
+		case !isLeft || t.aside[slot] != set || !t.entries.At(i).ready:
+		case t.isBlockedWithoutLease(i): // the plan has chosen another message of its key, which is now set aside
+			t.leaveAside(t.cursors.Mut(t.entries.At(i).cursor), i)
+		default:
 			t.makeUnready(i)
 		}
 	}
