@@ -280,6 +280,9 @@ func TestConsumerErrors(t *testing.T) {
 					ok(t, s.stop())
 					return
 				}
+				for i := 0; x.status == protocol.FilterConflict && i < maxFilterConflicts; i++ {
+					s.p.refuse(s.expect(pops, nil), x.status, "so")
+				}
 				s.p.answer(s.expect(leaves, nil), protocol.OK, nil)
 				var status *StatusError
 				if err := s.wait(); !errors.As(err, &status) || protocol.Status(status.Status) != x.status {

@@ -223,7 +223,7 @@ func (r *consumerRun) checkProfile(ctx context.Context) {
 	}
 	r.warnIf(ctx, func(rules *protocol.GroupRules) bool { return !rules.Assigned && hasOnlyDefaults(rules, profile) },
 		"the group was created without the profile "+profile.Name+", so a job that keeps failing is retried forever",
-		"run leasemq group update "+r.k.group+" --profile "+profile.Name+"; a worker's profile fills only a group that version 0.12 or later has created, and needs the right to manage it")
+		"run leasemq group update "+r.k.group+" --profile "+profile.Name+"; a worker's profile fills only a group that version 0.12 or later has created, and needs the right to consume all of its topics")
 }
 
 // hasOnlyDefaults reports whether each rule that profile would set has its default value. Applying the profile then

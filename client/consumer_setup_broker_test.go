@@ -274,8 +274,14 @@ func TestAConsumerThatCannotFillTheRulesWarnsOnceAboutAGroupWithoutItsProfile(t 
 				c, _ := h.process()
 				defer c.Close()
 				h.createJobs(c, x.group)
+				if err := c.CreateTopicWith(t.Context(), "secrets", client.TopicOptions{Queues: 1}); err != nil {
+					t.Fatal(err)
+				}
+				if _, err := c.Subscribe(t.Context(), "g", "secrets", client.SubscribeOptions{}); err != nil {
+					t.Fatal(err)
+				}
 				h.addUser("root", rootPassword)
-				h.addUser("shop", shopPassword, "consume topic:*", "consume group:*")
+				h.addUser("shop", shopPassword, "consume topic:jobs", "consume group:*")
 				worker := h.as("shop", shopPassword)
 				defer worker.Close()
 				for range 2 {

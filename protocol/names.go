@@ -18,7 +18,7 @@ var statusTexts = [...]statusText{
 	GroupNotFound:     {"GROUP_NOT_FOUND", "There is no such group. Create it, or register with the CREATE flag."},
 	TopicExists:       {"TOPIC_EXISTS", "The topic's name is taken. Use that topic, or choose another name."},
 	GroupExists:       {"GROUP_EXISTS", "The group's name is taken. Use that group, or choose another name."},
-	FilterConflict:    {"FILTER_CONFLICT", "The group's filter for this topic contains a tag that the request omits. Add the tag, change the filter with SET_FILTER, or use another group."},
+	FilterConflict:    {"FILTER_CONFLICT", "The group's filter for this topic does not fit the request's tags. Name the filter's tags, change the filter with SET_FILTER, or use another group."},
 	GroupModeConflict: {"GROUP_MODE_CONFLICT", "The group consumes in another mode. Use that mode, or another group."},
 
 	UserNotFound: {"USER_NOT_FOUND", "There is no such user."},

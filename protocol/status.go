@@ -28,7 +28,7 @@ const (
 	TopicExists Status = 12
 	// GroupExists: the name is taken. Use it, or choose another.
 	GroupExists Status = 13
-	// FilterConflict: the group's filter for this topic contains a tag that the request omits. Add the tag, change the
+	// FilterConflict: the group's filter for this topic does not fit the request's tags. Name its tags, change the
 	// filter, or use another group.
 	FilterConflict Status = 14
 	// GroupModeConflict: the group consumes in another mode. Use that mode or another group.

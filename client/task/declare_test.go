@@ -218,7 +218,7 @@ func TestAGroupHasRoomForTheTimeoutOfATask(t *testing.T) {
 		}
 		deploy(48*time.Hour, 48*time.Hour)
 		deploy(72*time.Hour, 72*time.Hour)
-		deploy(time.Hour, 72*time.Hour)
+		deploy(time.Hour, 24*time.Hour)
 		check(t, b.client.UpdateGroupWith(t.Context(), "tasks", client.GroupOptions{MaxTotal: 6 * time.Hour}))
 		deploy(72*time.Hour, 6*time.Hour)
 		if log := b.log.String(); strings.Count(log, "leasemq group update tasks --hand-back max-total") != 1 {

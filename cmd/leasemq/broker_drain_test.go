@@ -15,7 +15,7 @@ import (
 // popped is what a group gets of a topic at the moment, and acks.
 func popped(t *testing.T, b *simulatedBroker, group, topic string) string {
 	t.Helper()
-	return strings.TrimSpace(at(t, b, "", "pop", "--group", group, "--topic", topic, "--until-empty").stdout)
+	return strings.TrimSpace(at(t, b, "", "pop", "--group", group, "--topic", topic, "--create", "--until-empty").stdout)
 }
 
 // awaitDrain returns when the broker gives out no messages.

@@ -34,7 +34,7 @@ func TestAClusterOfAnOlderFormatAppliesDeclarationsWithItsOwnRecords(t *testing.
 			t.Errorf("the limit is %d, although the format cannot store its earlier value", shown.Rules.MaxPerKey)
 		}
 
-		log, err := mmaplog.OpenReader(nil, s.leader().dir)
+		log, err := mmaplog.OpenReader(s.leader().disk, s.leader().dir)
 		must(t, err)
 		defer log.Close()
 		numSources := 0

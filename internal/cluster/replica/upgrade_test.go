@@ -253,6 +253,7 @@ func TestAListOfShardsReachesAllNodes(t *testing.T) {
 		must(t, plumbing.SetShards(s.ctx, s.Client, &protocol.SetShardsRequest{Name: "a", Names: []string{"a"}}))
 		must(t, send())
 		must(t, plumbing.SetShards(s.ctx, s.Client, &protocol.SetShardsRequest{Name: "a", Names: []string{"b"}}))
+		s.wantEqualNodes() // the node may just have given up the lead
 		s.leadWith(s.nodes[1])
 		if err := send(); !errors.Is(err, client.ErrWrongShard) {
 			t.Errorf("the next leader answers a key of another shard with %v", err)

@@ -21,6 +21,21 @@ func (t *Table) ExtendKeys(windowMs func(topic uint32, tagHash uint64) int64) {
 	t.kept.windowMs = windowMs
 }
 
+// setTag replaces the tag of key i, and keeps the count of keys with a tag.
+func (t *Table) setTag(i uint32, tag keyTag) {
+	old := *t.tags.At(i)
+	if old == tag {
+		return
+	}
+	if old.TagHash != 0 {
+		t.taggedKeys--
+	}
+	if tag.TagHash != 0 {
+		t.taggedKeys++
+	}
+	*t.tags.Mut(i) = tag
+}
+
 // extendedUntilMs returns the time stamp until which the rule of its tag holds key i, or keptMs. Its topic must exist.
 func (t *Table) extendedUntilMs(i uint32) int64 {
 	if tag := t.tags.At(i); tag.TagHash != 0 && t.kept.windowMs != nil {
@@ -51,7 +66,7 @@ func (t *Table) taggedJobAt(i uint32) Job {
 // only a key that has not expired, because each node may have other expired ones.
 func (t *Table) EndExtension(number uint64) {
 	if i := t.delayed[number]; i != 0 {
-		*t.tags.Mut(i) = keyTag{}
+		t.setTag(i, keyTag{})
 	}
 }
 
@@ -72,7 +87,7 @@ func (t *Table) loadTag(row []byte) error {
 		return fmt.Errorf("dedup: the row of a key's tag follows one of kind %d", t.loading)
 	}
 	if t.loadedKey != 0 {
-		*t.tags.Mut(t.loadedKey) = r
+		t.setTag(t.loadedKey, r)
 	}
 	return nil
 }

@@ -189,7 +189,7 @@ func (t *Table) applyKey(topic uint32, h KeyHash, at Place, w Window, wallMs int
 		class: w.class(),
 	})
 	if w.TagHash != 0 {
-		*t.tags.Mut(i) = keyTag{TagHash: w.TagHash, SentMs: wallMs}
+		t.setTag(i, keyTag{TagHash: w.TagHash, SentMs: wallMs})
 	}
 }
 
@@ -244,6 +244,7 @@ func (t *Table) removeKey(i uint32) {
 	}
 	t.index.remove(i)
 	t.keys.Free(i)
+	t.setTag(i, keyTag{})
 	t.tags.Free(i)
 }
 

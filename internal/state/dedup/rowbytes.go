@@ -12,7 +12,8 @@ var (
 	singleRowBytes    = max(codec.RowBytes(&codec.SingleSendRow{}), producerRowBytes)
 	sequencesRowBytes = codec.RowBytes(&codec.SequencesRow{})
 	sequenceBytes     = (codec.RowBytes(&codec.SequencesRow{Known: math.MaxUint16}) - sequencesRowBytes) / perChunk
-	keyRowBytes       = max(codec.RowBytes(&codec.UniqueKeyRow{}), codec.RowBytes(&codec.KeyHolderRow{})) + codec.RowBytes(&keyTag{})
+	keyRowBytes       = max(codec.RowBytes(&codec.UniqueKeyRow{}), codec.RowBytes(&codec.KeyHolderRow{}))
+	tagRowBytes       = codec.RowBytes(&keyTag{})
 	takenRowBytes     = codec.RowBytes(&codec.TakenKeyRow{})
 	classRowBytes     = codec.RowBytes(&codec.KeyClassRow{})
 	jobRowBytes       = codec.RowBytes(&codec.UniqueJobRow{}) + codec.RowBytes(&codec.JobDeadlineRow{}) + codec.RowBytes(&codec.KeyRecordRow{})
@@ -25,6 +26,7 @@ func (t *Table) RowBytes() int64 {
 		int64(t.chunks.Len())*sequencesRowBytes +
 		int64(t.sequences)*sequenceBytes +
 		int64(t.keys.Len())*keyRowBytes +
+		int64(t.taggedKeys)*tagRowBytes +
 		int64(t.kept.taken)*takenRowBytes +
 		int64(min(t.liveKeys, t.topics.Len()*numClasses))*classRowBytes +
 		int64(t.jobs.Len())*jobRowBytes

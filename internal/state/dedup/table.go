@@ -130,12 +130,13 @@ type Table struct {
 	lastSlot, lastSingle uint32
 
 	// The following fields track unique keys.
-	topics   *slab.Slab[topicKeys]
-	keys     *slab.Slab[key]
-	tags     *slab.Slab[keyTag] // allocated and freed together with keys, so both have the same indexes
-	jobs     *slab.Slab[storedJob]
-	liveKeys int // number of keys, excluding kept ones and those of dropped topics
-	kept     keptKeys
+	topics     *slab.Slab[topicKeys]
+	keys       *slab.Slab[key]
+	tags       *slab.Slab[keyTag] // allocated and freed together with keys, so both have the same indexes
+	jobs       *slab.Slab[storedJob]
+	liveKeys   int // number of keys, excluding kept ones and those of dropped topics
+	taggedKeys int // keys that have a tag
+	kept       keptKeys
 	// The following fields are derived.
 	delayed map[uint64]uint32 // slot in keys, by Job.Number
 	index   index
