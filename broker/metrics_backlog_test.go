@@ -282,6 +282,52 @@ func TestBacklogInPages(t *testing.T) {
 	}
 }
 
+// A page ends after a fixed amount of work, so the number of pages measures the work of a request.
+func TestBacklogOfAGroupCostsOnlyItsOwnTopics(t *testing.T) {
+	r := newRig(t, func(o *Options) { o.Internal.Verify = false })
+	c := r.dial()
+	subscribe := func(group, topic string) {
+		c.ok(protocol.OpSubscribe, 0, &protocol.SubscribeRequest{Group: group, Topic: topic}, new(protocol.SubscribeAnswer))
+	}
+	c.register("small", "a")
+	c.register("large", "a")
+	for i := range query.BacklogSlice + 1 {
+		c.createTopic(fmt.Sprint("t", i), 1)
+	}
+	subscribe("small", "t7")
+	if rows, pages := c.listBacklog("", "small"); len(rows) != 1 || pages != 1 {
+		t.Errorf("a group with one topic has %d rows on %d pages", len(rows), pages)
+	}
+
+	const topicsPerPage = 4
+	for i := range topicsPerPage + 1 {
+		c.createTopic(fmt.Sprint("wide", i), query.BacklogSlice/topicsPerPage)
+	}
+	for i := range topicsPerPage + 1 {
+		subscribe("large", fmt.Sprint("wide", topicsPerPage-i)) // not in the order of the topics
+	}
+	if rows, pages := c.listBacklog("", "large"); len(rows) != topicsPerPage+1 || pages != 2 {
+		t.Errorf("a group with more cursors than a page has %d rows on %d pages", len(rows), pages)
+	}
+}
+
+// The scan of all keys runs on the worker that this test keeps busy.
+func TestAGroupWithoutKeysListsThemWithoutAScan(t *testing.T) {
+	r := newRig(t, nil)
+	c := r.dial()
+	c.createTopic("jobs", 1)
+	c.sendBodies("jobs", "x")
+	c.pop(popRequest(c.register("g", "a").Session, "jobs", 1))
+	busy := make(chan struct{})
+	defer close(busy)
+	r.e.node.FindWorkers.Add(nil, func() { <-busy })
+	var keys protocol.ListKeysAnswer
+	c.ok(protocol.OpListKeys, 0, &protocol.NameRequest{Name: "g"}, &keys)
+	if len(keys.Rows) > 0 {
+		t.Errorf("the keys are %+v", keys.Rows)
+	}
+}
+
 // BenchmarkBacklogPage is one page, which is one hold of the section, of a broker with half a million cursors.
 func BenchmarkBacklogPage(b *testing.B) {
 	r := newRig(b, func(o *Options) { o.Internal.Verify, o.RingBytes, o.SegmentBytes = false, 64<<20, 64<<20 })

@@ -18,10 +18,9 @@ import (
 const BacklogSlice = 4096
 
 // listBacklog answers with a page of the groups' backlogs. From holds a topic slot in its upper half and a subscription
-// id in its lower half.
+// id in its lower half. The pages of one group follow its subscriptions, and need no slot.
 func (qs *Queries) listBacklog(o *request.Request, r *protocol.ListBacklogRequest) {
-	t := qs.State.Topics
-	slot, end, sub := max(uint32(r.From>>32), 1), t.End(), uint32(r.From)
+	slot, end, sub := max(uint32(r.From>>32), 1), qs.State.Topics.End(), uint32(r.From)
 	if r.Topic != "" {
 		named, ok := qs.Topic(o, r.Topic)
 		if !ok {
@@ -34,17 +33,14 @@ func (qs *Queries) listBacklog(o *request.Request, r *protocol.ListBacklogReques
 		return
 	}
 	page := backlogPage{qs: qs, user: o.User, features: o.Features, left: BacklogSlice}
-	for ; slot < end; slot, sub = slot+1, 0 {
-		if page.left <= 0 {
-			page.answer.Next = uint64(slot) << 32
-			break
-		}
-		if !t.Used(slot) {
-			continue
-		}
-		if next := page.addTopic(slot, sub, group); next != 0 {
-			page.answer.Next = uint64(slot)<<32 | uint64(next)
-			break
+	switch {
+	case group == 0:
+		page.answer.Next = page.addTopics(slot, end, sub)
+	case r.Topic == "":
+		page.answer.Next = uint64(page.addSubs(qs.State.Leases.SubsOfGroup(group), sub))
+	default:
+		if x, ok := qs.State.Leases.Find(group, qs.State.Topics.At(slot).ID); ok {
+			page.addSub(x.Slot)
 		}
 	}
 	o.Lookup(&qs.FindWorkers, func() (protocol.Body, error) {
@@ -120,17 +116,27 @@ type backlogPage struct {
 	queues []holdup.Queue // of the latest row
 }
 
-// addTopic adds the rows of a topic for one group, or for all if group is 0, starting at the subscription id from. If
-// the page fills up, it returns the id of the first subscription that did not fit.
-func (p *backlogPage) addTopic(slot, from, group uint32) (next uint32) {
+// addTopics adds the rows of the topics from slot up to end, starting at the subscription id from in the first one. It
+// returns the From of the next page, or 0.
+func (p *backlogPage) addTopics(slot, end, from uint32) (next uint64) {
+	for ; slot < end; slot, from = slot+1, 0 {
+		if p.left <= 0 {
+			return uint64(slot) << 32
+		}
+		if !p.qs.State.Topics.Used(slot) {
+			continue
+		}
+		if sub := p.addTopic(slot, from); sub != 0 {
+			return uint64(slot)<<32 | uint64(sub)
+		}
+	}
+	return 0
+}
+
+// addTopic adds the rows of a topic, as addSubs does. A topic without a visible group gets a row of its own.
+func (p *backlogPage) addTopic(slot, from uint32) (next uint32) {
 	p.left--
 	leases, id := p.qs.State.Leases, p.qs.State.Topics.At(slot).ID
-	if group != 0 {
-		if sub, ok := leases.Find(group, id); ok {
-			p.addSub(slot, sub.Slot)
-		}
-		return 0
-	}
 	subs := leases.SubsOf(id) // by id
 	visible := func(sub uint32) bool { return p.qs.seesGroupOf(p.user, sub) }
 	if !slices.ContainsFunc(subs, visible) && request.MaySee(p.user, protocol.NamesOfTopics, p.qs.State.Topics.Name(slot)) {
@@ -143,22 +149,30 @@ func (p *backlogPage) addTopic(slot, from, group uint32) (next uint32) {
 		}
 		p.answer.Rows = append(p.answer.Rows, row)
 	}
+	return p.addSubs(subs, from)
+}
+
+// addSubs adds the rows of subscriptions that are sorted by id, starting at the id from. If the page fills up, it returns
+// the id of the first subscription that did not fit.
+func (p *backlogPage) addSubs(subs []uint32, from uint32) (next uint32) {
+	leases := p.qs.State.Leases
 	for _, sub := range subs[sort.Search(len(subs), func(i int) bool { return leases.At(subs[i]).ID >= from }):] {
 		if p.left <= 0 {
 			return leases.At(sub).ID
 		}
-		p.addSub(slot, sub)
+		p.addSub(sub)
 	}
 	return 0
 }
 
 // addSub adds the row of one subscription.
-func (p *backlogPage) addSub(topicSlot, subSlot uint32) {
+func (p *backlogPage) addSub(subSlot uint32) {
 	qs := p.qs
 	t, sub := qs.State.Topics, qs.State.Leases.At(subSlot)
 	if !request.MaySee(p.user, protocol.NamesOfGroups, qs.State.Sessions.GroupName(sub.Group)) {
 		return
 	}
+	topicSlot := t.SlotOf(sub.Topic)
 	row := protocol.Backlog{
 		Topic: t.Name(topicSlot), Group: qs.State.Sessions.GroupName(sub.Group), Leased: sub.Leased, Waiting: sub.Waiting + sub.Suspended,
 		Delayed: qs.State.Delayed.OfTopic(sub.Topic), Filtered: len(qs.State.Leases.Filter(subSlot)) > 0,

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
@@ -39,6 +40,10 @@ func (qs *Queries) listKeys(o *request.Request, r *protocol.NameRequest) {
 	for _, own := range qs.State.Leases.OwnLimits(g.ID) {
 		names[codec.TagHash(own.Key)] = own.Key
 	}
+	if len(names) == 0 && !qs.hasWaitingKeys(g.ID) { // keysOf would scan the keys of all other groups
+		o.Reply(new(protocol.ListKeysAnswer))
+		return
+	}
 	user, version := o.User, o.Version
 	o.Lookup(&qs.FindWorkers, func() (protocol.Body, error) {
 		a := qs.keysOf(g.ID, names, user)
@@ -47,6 +52,20 @@ func (qs *Queries) listKeys(o *request.Request, r *protocol.NameRequest) {
 		}
 		return &a, nil
 	})
+}
+
+// hasWaitingKeys reports whether any key of a group has messages to deliver.
+func (qs *Queries) hasWaitingKeys(group uint32) bool {
+	leases := qs.State.Leases
+	for _, slot := range leases.SubsOfGroup(group) {
+		qs.EntriesHandled += leases.Queues(slot) / node.LooksPerEntry
+		for q := range leases.Queues(slot) {
+			if pos := leases.Position(slot, uint16(q)); pos.Parked > 0 || pos.Returned > 0 {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // roundToSeconds rounds each rate up to whole starts per second, for a client that knows no other period.
