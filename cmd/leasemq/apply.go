@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/goccy/go-yaml"
 	"github.com/spf13/cobra"
 
 	"github.com/leasemq/leasemq/client"
@@ -118,9 +117,9 @@ func (a *app) readManifest(file string) (*manifest.Manifest, error) {
 	var err error
 	if file == "-" {
 		file = "standard input"
-		text, err = configfile.ReadFrom(a.stdin)
+		text, err = configfile.ReadFrom(a.stdin, configfile.MaxTreeBytes)
 	} else {
-		text, err = configfile.Read(file)
+		text, err = configfile.ReadUpTo(file, configfile.MaxTreeBytes)
 	}
 	if err != nil {
 		return nil, err
@@ -208,8 +207,9 @@ func printFieldChanges(w io.Writer, fields []manifest.FieldChange) {
 }
 
 func tagFinder(c *client.Client) manifest.FindTags {
+	search := tagSearch{client: c}
 	return func(ctx context.Context, group, topic string) ([]string, int, error) {
-		f, err := findFilter(ctx, c, group, topic)
+		f, err := search.find(ctx, group, topic)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -244,8 +244,8 @@ binding is left out with a warning.`,
 				_, err = a.stdout.Write(text)
 				return err
 			}
-			var document any
-			if err := yaml.Unmarshal(text, &document); err != nil {
+			document, err := manifest.Decode(text)
+			if err != nil {
 				return err
 			}
 			return jsonTo(a.stdout, document)

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -256,7 +257,7 @@ func TestApplyChangesNothingIfTheFileHasAMistake(t *testing.T) {
 			"  t: 4":                                    "t needs indented",
 			"  t: *other":                               "aliases and tags are not supported",
 			"  t: " + strings.Repeat("[", 30_000):       "nested more than 10 levels",
-			"#" + strings.Repeat("x", 1<<20):            "longer than 1048576 bytes",
+			"#" + strings.Repeat("x", 1<<20):            "the entry that begins here is too large",
 			many:                                        "and 30 more",
 			"groups: {g: {invisible: 2m}}":              "longer than the max invisible time",
 			"groups: {g: {invisible: 0}}":               "cannot be 0",
@@ -313,6 +314,75 @@ func TestApplyHandsOverTheAdministration(t *testing.T) {
 		setenv(t, userEnv, "bob")
 		if text := exported(t, b); !strings.Contains(text, `rights: ["send topic:t"]`) {
 			t.Errorf("got\n%s", text)
+		}
+	})
+}
+
+func TestExportAndApplyDoNotRepeatListsForEachBinding(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		const topics = 10
+		for i := range topics { // the name of one tag is in the action log, and that of the other only in a message
+			topic, tag := fmt.Sprint("t", i), fmt.Sprint("tag", i)
+			at(t, b, "x\n", "send", "--topic", topic, "--tag", "sent")
+			applied(t, b, fmt.Sprintf("groups: {logged: {topics: {%s: {tags: [%s]}}}}", topic, tag))
+			at(t, b, "", "pop", "--topic", topic, "--group", "popped", "--tag", "sent", "--create", "--until-empty")
+		}
+		c := dial(t, b)
+		wantRequests := func(command string, most map[string]uint64, run func()) {
+			t.Helper()
+			count := func() map[string]uint64 {
+				stats, err := admin.Stats(within(t), c)
+				noError(t, err)
+				values := map[string]uint64{}
+				for _, s := range stats {
+					values[s.Name] = s.Value
+				}
+				return values
+			}
+			before := count()
+			run()
+			after := count()
+			for name, want := range most {
+				if got := after["requests_"+name] - before["requests_"+name]; got == 0 || got > want {
+					t.Errorf("%s sent %s %d times, want 1 to %d", command, name, got, want)
+				}
+			}
+		}
+		var text string
+		wantRequests("export", map[string]uint64{"list_actions": 1, "list_topics": 2, "show_sources": 2}, func() { text = exported(t, b) })
+		if !strings.Contains(text, "t3: {tags: [tag3]}") || strings.Count(text, "{initial-tags: [sent]}") != topics {
+			t.Errorf("export printed\n%s", text)
+		}
+		wantRequests("apply", map[string]uint64{"list_topics": 1, "show_sources": 2}, func() {
+			if got := applied(t, b, text).stdout; got != "nothing to change\n" {
+				t.Errorf("applying the export printed\n%s", got)
+			}
+		})
+	})
+}
+
+func TestApplyReadsALargeExport(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		const schedules = 300
+		var file strings.Builder
+		file.WriteString("topics:\n  t:\ngroups:\n  g:\n    topics: [t]\nschedules:\n")
+		for i := range schedules {
+			fmt.Fprintf(&file, "  s%d:\n    topic: t\n    every: 24h\n    body: '%s'\n", i, strings.Repeat("[1],", 900))
+		}
+		source := newBroker(t)
+		applied(t, source, file.String())
+		want := exported(t, source)
+		for _, format := range []string{"text", "json"} {
+			r := at(t, source, "", "export", "-o", format)
+			if len(r.stdout) <= 1<<20 || r.stderr != "" {
+				t.Errorf("the export as %s has %d bytes, and the warnings %q", format, len(r.stdout), r.stderr)
+			}
+			target := newBroker(t)
+			applied(t, target, r.stdout)
+			if exported(t, target) != want {
+				t.Errorf("the export as %s gives another broker", format)
+			}
 		}
 	})
 }

@@ -283,24 +283,37 @@ type shownFilter struct {
 }
 
 func (a *app) showFilter(ctx context.Context, c *client.Client, group, topic string) error {
-	f, err := findFilter(ctx, c, group, topic)
+	search := tagSearch{client: c, actions: admin.ActionFilter{Group: group, Topic: topic, Max: tagActions}}
+	f, err := search.find(ctx, group, topic)
 	if err != nil {
 		return err
 	}
 	return a.print(f, f.text)
 }
 
-// findFilter returns the filter of a group on a topic, with the names of as many tags as can be found.
-func findFilter(ctx context.Context, c *client.Client, group, topic string) (*shownFilter, error) {
+// tagSearch finds the names of the tags in filters. However many filters it is asked for, it reads the action log and the
+// list of topics at most once.
+type tagSearch struct {
+	client  *client.Client
+	actions admin.ActionFilter // the part of the action log to read
+
+	logged map[bindingName][]string // the tags that the action log names; nil until it is read
+	queues map[string]int           // by topic; nil until the topics are listed
+}
+
+type bindingName struct{ group, topic string }
+
+// find returns the filter of a group on a topic, with the names of as many tags as can be found.
+func (s *tagSearch) find(ctx context.Context, group, topic string) (*shownFilter, error) {
 	f := &shownFilter{Group: group, Topic: topic, Tags: []string{}, tried: map[string]bool{"": true}}
-	if err := f.try(ctx, c, []string{codec.UnsubscribedTag}); err != nil {
+	if err := f.try(ctx, s.client, []string{codec.UnsubscribedTag}); err != nil {
 		return nil, err
 	}
-	for _, search := range []func(context.Context, *client.Client) error{f.searchActions, f.searchMessages} {
+	for _, search := range []func(context.Context, *shownFilter) error{s.searchActions, s.searchMessages} {
 		if f.Unnamed == 0 {
 			break
 		}
-		if err := search(ctx, c); err != nil && !errors.Is(err, client.ErrNotAllowed) {
+		if err := search(ctx, f); err != nil && !errors.Is(err, client.ErrNotAllowed) {
 			return nil, err
 		}
 	}
@@ -327,35 +340,43 @@ func (f *shownFilter) try(ctx context.Context, c *client.Client, tags []string) 
 	return nil
 }
 
-func (f *shownFilter) searchActions(ctx context.Context, c *client.Client) error {
-	var tags []string
-	for x, err := range admin.Actions(ctx, c, admin.ActionFilter{Group: f.Group, Topic: f.Topic, Max: tagActions}) {
-		if err != nil {
-			return err
-		}
-		for _, prefix := range []string{"--tag ", "adds "} {
-			if list, ok := strings.CutPrefix(x.Details, prefix); ok && x.Error == "" {
-				tags = append(tags, strings.Split(strings.TrimSuffix(list, " (declared by workers)"), ",")...)
-			}
-		}
-	}
-	return f.try(ctx, c, tags)
-}
-
-func (f *shownFilter) searchMessages(ctx context.Context, c *client.Client) error {
-	topics, err := c.ListTopics(ctx)
-	if err != nil {
-		return err
-	}
-	for _, t := range topics {
-		for queue := 0; t.Name == f.Topic && queue < min(int(t.Queues), tagQueues) && f.Unnamed > 0; queue++ {
-			end, err := f.searchQueue(ctx, c, queue, 0)
-			if err == nil && end > tagMessages && f.Unnamed > 0 {
-				_, err = f.searchQueue(ctx, c, queue, end-tagMessages)
-			}
+func (s *tagSearch) searchActions(ctx context.Context, f *shownFilter) error {
+	if s.logged == nil {
+		logged := map[bindingName][]string{}
+		for x, err := range admin.Actions(ctx, s.client, s.actions) {
 			if err != nil {
 				return err
 			}
+			for _, prefix := range []string{"--tag ", "adds "} {
+				if list, ok := strings.CutPrefix(x.Details, prefix); ok && x.Error == "" {
+					name := bindingName{x.Group, x.Topic}
+					logged[name] = append(logged[name], strings.Split(strings.TrimSuffix(list, " (declared by workers)"), ",")...)
+				}
+			}
+		}
+		s.logged = logged
+	}
+	return f.try(ctx, s.client, s.logged[bindingName{f.Group, f.Topic}])
+}
+
+func (s *tagSearch) searchMessages(ctx context.Context, f *shownFilter) error {
+	if s.queues == nil {
+		topics, err := s.client.ListTopics(ctx)
+		if err != nil {
+			return err
+		}
+		s.queues = map[string]int{}
+		for _, t := range topics {
+			s.queues[t.Name] = int(t.Queues)
+		}
+	}
+	for queue := 0; queue < min(s.queues[f.Topic], tagQueues) && f.Unnamed > 0; queue++ {
+		end, err := f.searchQueue(ctx, s.client, queue, 0)
+		if err == nil && end > tagMessages && f.Unnamed > 0 {
+			_, err = f.searchQueue(ctx, s.client, queue, end-tagMessages)
+		}
+		if err != nil {
+			return err
 		}
 	}
 	return nil

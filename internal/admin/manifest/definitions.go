@@ -3,8 +3,6 @@ package manifest
 import (
 	"context"
 	"fmt"
-
-	"github.com/goccy/go-yaml"
 )
 
 // PathSeparator joins the keys in a path of Definitions.
@@ -20,25 +18,25 @@ func Definitions(ctx context.Context, b Broker, findTags FindTags) (map[string]s
 			return nil, err
 		}
 	}
-	var sections yaml.MapSlice
-	if err := yaml.UnmarshalWithOptions(e.text.Bytes(), &sections, yaml.UseOrderedMap()); err != nil {
+	sections, err := Decode(e.text.Bytes())
+	if err != nil {
 		return nil, err
 	}
 	values := map[string]string{}
-	for _, section := range sections {
-		objects, _ := section.Value.(yaml.MapSlice)
-		addValues(values, fmt.Sprint(section.Key), objects)
+	for name, section := range sections {
+		objects, _ := section.(map[string]any)
+		addValues(values, name, objects)
 	}
 	return values, nil
 }
 
-func addValues(values map[string]string, parent string, items yaml.MapSlice) {
-	for _, item := range items {
-		path := parent + PathSeparator + fmt.Sprint(item.Key)
-		switch value := item.Value.(type) {
+func addValues(values map[string]string, parent string, items map[string]any) {
+	for key, item := range items {
+		path := parent + PathSeparator + key
+		switch value := item.(type) {
 		case nil:
 			values[path] = ""
-		case yaml.MapSlice:
+		case map[string]any:
 			values[path] = ""
 			addValues(values, path, value)
 		default:

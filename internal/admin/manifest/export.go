@@ -33,10 +33,41 @@ func Export(ctx context.Context, b Broker, findTags FindTags) (text []byte, warn
 			return nil, nil, err
 		}
 	}
-	if err := configfile.CheckSize(e.text.Bytes()); err != nil {
-		e.warn(0, "%v; split it into several files for 'leasemq apply'", err)
+	if e.text.Len() > configfile.MaxTreeBytes {
+		e.warn(0, "the file has more than %d MiB; split it into several files for 'leasemq apply'", configfile.MaxTreeBytes>>20)
 	}
 	return e.text.Bytes(), e.warnings, nil
+}
+
+// Decode returns a text that Export has written as maps, lists and scalars, which can be encoded as JSON.
+func Decode(text []byte) (map[string]any, error) {
+	top, found := configfile.ParseTree(text)
+	if len(found) > 0 {
+		return nil, fmt.Errorf("line %d of the export: %s", found[0].Line, found[0].Text)
+	}
+	return valueOf(node{Kind: configfile.Mapping, Children: top}).(map[string]any), nil
+}
+
+func valueOf(n node) any {
+	switch n.Kind {
+	case configfile.Mapping:
+		values := make(map[string]any, len(n.Children))
+		for _, child := range n.Children {
+			values[child.Key] = valueOf(child)
+		}
+		return values
+	case configfile.List:
+		values := make([]any, len(n.Children))
+		for i, child := range n.Children {
+			values[i] = valueOf(child)
+		}
+		return values
+	case configfile.Scalar:
+		if n.Typed == nil {
+			return n.Text
+		}
+	}
+	return n.Typed
 }
 
 type exporter struct {
@@ -92,29 +123,25 @@ func (e *exporter) writeGroups(ctx context.Context) error {
 	}
 	e.line(0, "groups:")
 	for _, g := range groups {
-		rules, topics, err := e.readGroup(ctx, g.Name)
-		var sources plumbing.Sources
-		if err == nil {
-			sources, err = e.readSources(ctx, g.Name)
-		}
+		have, err := e.readGroup(ctx, g.Name)
 		if errors.Is(err, client.ErrGroupNotFound) {
 			continue // deleted since it was listed
 		} else if err != nil {
 			return err
 		}
 		e.line(1, "%s:", quote(g.Name))
-		e.writeRules(rules, sources)
-		if rules.PauseMs != 0 {
+		e.writeRules(have.rules, have.sources)
+		if have.rules.PauseMs != 0 {
 			e.warn(2, "the pause of group %s is left out", g.Name)
 		}
 		if err := e.warnOfKeyLimits(ctx, g.Name); err != nil {
 			return err
 		}
-		if len(topics) > 0 {
+		if len(have.topics) > 0 {
 			e.line(2, "topics:")
 		}
-		for _, topic := range topics {
-			if err := e.writeBinding(ctx, g.Name, topic); err != nil {
+		for _, topic := range have.topics {
+			if err := e.writeBinding(ctx, g.Name, topic, have.isOperatorsFilter[topic]); err != nil {
 				return err
 			}
 		}
@@ -182,17 +209,14 @@ func (e *exporter) warnOfKeyLimits(ctx context.Context, group string) error {
 	return nil
 }
 
-func (e *exporter) writeBinding(ctx context.Context, group, topic string) error {
+func (e *exporter) writeBinding(ctx context.Context, group, topic string, isOperatorsFilter bool) error {
 	var tags []string
 	var unknown int
-	var isLeftToWorkers bool
 	err := e.within(ctx, func(ctx context.Context) (err error) {
 		tags, unknown, err = e.findTags(ctx, group, topic)
-		if err == nil && len(tags) > 0 && !slices.Contains(tags, codec.UnsubscribedTag) {
-			isLeftToWorkers, err = plumbing.MayWorkersAddTags(ctx, e.Client, group, topic)
-		}
 		return err
 	})
+	isLeftToWorkers := !isOperatorsFilter && len(tags) > 0 && !slices.Contains(tags, codec.UnsubscribedTag)
 	switch {
 	case errors.Is(err, client.ErrGroupNotFound), errors.Is(err, client.ErrTopicNotFound): // deleted since it was listed
 	case err != nil:

@@ -161,15 +161,20 @@ func (p *planner) withoutLimitsOf(previous *Manifest, topics []topic) []topic {
 		return topics
 	}
 	topics = slices.Clone(topics)
+	indexes := map[string]int{}
+	for i, t := range topics {
+		indexes[t.name] = i
+	}
 	for _, old := range previous.topics {
 		have := p.topics[old.name].rules
 		for _, rule := range old.rules {
 			if x := protocol.TopicRuleNumbered(rule.Number); !x.IsLimit() || rule.Value == 0 || x.Get(&have) != rule.Value {
 				continue
 			}
-			i := slices.IndexFunc(topics, func(t topic) bool { return t.name == old.name })
-			if i < 0 {
+			i, ok := indexes[old.name]
+			if !ok {
 				i, topics = len(topics), append(topics, topic{entry: old.entry})
+				indexes[old.name] = i
 			}
 			// A stated value comes later, and so overrides the 0.
 			topics[i].rules = append([]protocol.TopicRuleValue{{Number: rule.Number}}, topics[i].rules...)
@@ -252,12 +257,9 @@ func (p *planner) planGroup(ctx context.Context, g group) error {
 		return nil
 	}
 	c := Change{Action: update, Kind: "group", Name: g.name}
-	have, bound, err := p.broker.readGroup(ctx, g.name)
+	state, err := p.broker.readGroup(ctx, g.name)
+	have, sources := state.rules, state.sources
 	var want protocol.GroupRules
-	var sources plumbing.Sources
-	if err == nil {
-		sources, err = p.broker.readSources(ctx, g.name)
-	}
 	switch {
 	case errors.Is(err, client.ErrGroupNotFound):
 		c.Action, have, want = create, rulesOfNewGroup(protocol.GroupRules{}), rulesOfNewGroup(g.rules)
@@ -297,7 +299,7 @@ func (p *planner) planGroup(ctx context.Context, g group) error {
 		}
 	}
 	p.addChange(c, before, after)
-	topics := slices.Clone(bound)
+	topics := slices.Clone(state.topics)
 	for _, b := range g.bindings {
 		topics = append(topics, b.name)
 	}
@@ -307,7 +309,7 @@ func (p *planner) planGroup(ctx context.Context, g group) error {
 		}
 	}
 	for _, b := range g.bindings {
-		if err := p.planBinding(ctx, g.name, b, slices.Contains(bound, b.name)); err != nil {
+		if err := p.planBinding(ctx, g.name, b, &state); err != nil {
 			return err
 		}
 	}
@@ -325,21 +327,18 @@ func rulesOfNewGroup(asked protocol.GroupRules) protocol.GroupRules {
 	return rules
 }
 
-func (p *planner) planBinding(ctx context.Context, group string, b binding, bound bool) error {
+func (p *planner) planBinding(ctx context.Context, group string, b binding, have *groupState) error {
 	c := Change{Action: create, Kind: "binding", Name: group, Topic: b.name}
 	before := listText(nil)
+	_, bound := slices.BinarySearch(have.topics, b.name)
 	switch _, exists := p.topics[b.name]; {
 	case bound && !b.hasTags:
 		return p.warnIfUnsubscribed(ctx, group, b.name)
 	case bound:
 		var matched []string
 		var count int
-		var isLeftToWorkers bool
 		err := p.broker.within(ctx, func(ctx context.Context) (err error) {
 			matched, count, err = clienthook.Of(p.client).MatchFilter(ctx, group, b.name, b.tags...)
-			if err == nil && count > 0 {
-				isLeftToWorkers, err = plumbing.MayWorkersAddTags(ctx, p.client, group, b.name)
-			}
 			return err
 		})
 		if err != nil {
@@ -347,7 +346,7 @@ func (p *planner) planBinding(ctx context.Context, group string, b binding, boun
 		}
 		c.Action, before = update, listText(matched)
 		if len(matched) == count && count == len(b.tags) {
-			if !isLeftToWorkers {
+			if count == 0 || have.isOperatorsFilter[b.name] {
 				return nil
 			}
 			before += " (workers)" // the filter keeps its tags, but becomes the operator's

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/admin"
@@ -14,58 +15,60 @@ import (
 )
 
 func (b Broker) readTopics(ctx context.Context) (map[string]topicState, error) {
-	topics := map[string]topicState{}
-	err := b.within(ctx, func(ctx context.Context) error {
-		list, err := b.Client.ListTopics(ctx)
-		if err != nil {
-			return err
+	var list []client.TopicInfo
+	var rules map[uint32]protocol.TopicRules
+	err := b.within(ctx, func(ctx context.Context) (err error) {
+		if list, err = b.Client.ListTopics(ctx); err == nil {
+			rules, err = plumbing.TopicRules(ctx, b.Client)
 		}
-		rules, err := plumbing.TopicRules(ctx, b.Client)
-		if err != nil {
-			return err
-		}
-		for _, t := range list {
-			state := topicState{queues: cmp.Or(uint16(rules[t.ID].LevelQueues), t.Queues), uniqueKeyMs: t.UniqueKeyMs, rules: rules[t.ID]}
-			if state.rules.UniqueUntil != protocol.UniqueUntilWindow {
-				unique, err := plumbing.UniqueRules(ctx, b.Client, t.Name)
-				if err != nil && !errors.Is(err, client.ErrTopicNotFound) {
-					return err
-				}
-				state.unlimitedKeys = err == nil && unique.Topic.ForMs == 0
-			}
-			topics[t.Name] = state
-		}
-		return nil
+		return err
 	})
 	if err != nil {
 		return nil, fmt.Errorf("listing the topics: %w", err)
 	}
+	topics := map[string]topicState{}
+	for _, t := range list {
+		state := topicState{queues: cmp.Or(uint16(rules[t.ID].LevelQueues), t.Queues), uniqueKeyMs: t.UniqueKeyMs, rules: rules[t.ID]}
+		if state.rules.UniqueUntil != protocol.UniqueUntilWindow {
+			err := b.within(ctx, func(ctx context.Context) error {
+				unique, err := plumbing.UniqueRules(ctx, b.Client, t.Name)
+				state.unlimitedKeys = err == nil && unique.Topic.ForMs == 0
+				return err
+			})
+			if err != nil && !errors.Is(err, client.ErrTopicNotFound) {
+				return nil, fmt.Errorf("reading topic %s: %w", t.Name, err)
+			}
+		}
+		topics[t.Name] = state
+	}
 	return topics, nil
 }
 
-// readGroup returns the rules of a group and the topics that it is bound to. The error may be client.ErrGroupNotFound.
-func (b Broker) readGroup(ctx context.Context, name string) (rules protocol.GroupRules, topics []string, err error) {
-	err = b.within(ctx, func(ctx context.Context) (err error) {
-		if rules, err = clienthook.Of(b.Client).GroupRules(ctx, name); err == nil {
-			topics, err = admin.Subscriptions(ctx, b.Client, name)
-		}
-		return err
-	})
-	if err != nil {
-		err = fmt.Errorf("reading group %s: %w", name, err)
-	}
-	return rules, topics, err
+// groupState is a group as the broker has it.
+type groupState struct {
+	rules             protocol.GroupRules
+	sources           plumbing.Sources
+	topics            []string        // those that it is bound to, sorted
+	isOperatorsFilter map[string]bool // by topic; workers may add tags to the other filters
 }
 
-func (b Broker) readSources(ctx context.Context, group string) (sources plumbing.Sources, err error) {
+// readGroup may return client.ErrGroupNotFound.
+func (b Broker) readGroup(ctx context.Context, name string) (g groupState, err error) {
 	err = b.within(ctx, func(ctx context.Context) (err error) {
-		sources, err = plumbing.GroupSources(ctx, b.Client, group)
+		if g.rules, err = clienthook.Of(b.Client).GroupRules(ctx, name); err != nil {
+			return err
+		}
+		if g.topics, err = admin.Subscriptions(ctx, b.Client, name); err != nil {
+			return err
+		}
+		g.sources, g.isOperatorsFilter, err = plumbing.GroupAndFilterSources(ctx, b.Client, name)
 		return err
 	})
 	if err != nil {
-		err = fmt.Errorf("reading group %s: %w", group, err)
+		return groupState{}, fmt.Errorf("reading group %s: %w", name, err)
 	}
-	return sources, err
+	slices.Sort(g.topics)
+	return g, nil
 }
 
 func (b Broker) readUsers(ctx context.Context) (users []admin.User, err error) {

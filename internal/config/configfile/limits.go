@@ -36,8 +36,8 @@ func overLimit(line int, format string, args ...any) error {
 	return limitError{Mistake{max(line, 1), fmt.Sprintf(format, args...)}}
 }
 
-// CheckSize returns an error if a text is too large to be parsed.
-func CheckSize(text []byte) error {
+// checkSize returns an error if a text is too large to be parsed at once.
+func checkSize(text []byte) error {
 	if len(text) > maxBytes {
 		return overLimit(1, "the file is too large: it has more than %d bytes", maxBytes)
 	}

@@ -86,6 +86,8 @@ func parse(text []byte, maxTokens int) (file *ast.File, err error) {
 type reader struct {
 	settings []Setting
 	mistakes []Mistake
+	// linesBefore is the number of lines of the file that precede the text of the syntax tree.
+	linesBefore int
 }
 
 func (r *reader) addMistake(line int, format string, args ...any) {
@@ -100,7 +102,7 @@ func (r *reader) sortedMistakes() []Mistake {
 // readDocument returns the top-level mapping of text, or nil if there is none. The parser stops at its first error, so
 // each line with a syntax error is removed and the rest is parsed again.
 func (r *reader) readDocument(text []byte, maxTokens int) ast.MapNode {
-	if over, ok := errors.AsType[limitError](CheckSize(text)); ok {
+	if over, ok := errors.AsType[limitError](checkSize(text)); ok {
 		r.mistakes = append(r.mistakes, over.Mistake)
 		return nil
 	}
@@ -123,6 +125,8 @@ func (r *reader) readDocument(text []byte, maxTokens int) ast.MapNode {
 	}
 }
 
+const secondDocument = "a second document begins here: a configuration must be one document, without lines of ---"
+
 func (r *reader) topOf(file *ast.File) (top ast.MapNode) {
 	seen := false
 	for _, doc := range file.Docs {
@@ -131,7 +135,7 @@ func (r *reader) topOf(file *ast.File) (top ast.MapNode) {
 		}
 		line := lineOf(doc.Body)
 		if seen {
-			r.addMistake(line, "a second document begins here: a configuration must be one document, without lines of ---")
+			r.addMistake(line, secondDocument)
 			break
 		}
 		seen = true
@@ -148,18 +152,25 @@ func (r *reader) eachKey(m ast.MapNode, visit func(key string, line int, value a
 	lines := map[string]int{}
 	for i := m.MapRange(); i.Next(); {
 		key, ok := textOf(i.Key())
-		line := lineOf(i.Key())
+		line := r.linesBefore + lineOf(i.Key())
 		if !ok || key == "" {
 			r.addMistake(line, needsPair)
 			continue
 		}
-		if before := lines[key]; before > 0 {
-			r.addMistake(line, "%s is also set in line %d: remove one of them", key, before)
-			continue
+		if r.noteKey(lines, key, line) {
+			visit(key, line, i.Value())
 		}
-		lines[key] = line
-		visit(key, line, i.Value())
 	}
+}
+
+// noteKey adds a key to the lines of the keys of its mapping. For a repeated key, it adds a mistake and returns false.
+func (r *reader) noteKey(lines map[string]int, key string, line int) bool {
+	if before := lines[key]; before > 0 {
+		r.addMistake(line, "%s is also set in line %d: remove one of them", key, before)
+		return false
+	}
+	lines[key] = line
+	return true
 }
 
 func (r *reader) readValues(s *Setting, value ast.Node) {

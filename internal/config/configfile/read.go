@@ -17,12 +17,19 @@ import (
 	"golang.org/x/text/transform"
 )
 
-// maxBytes limits the size of a file.
-const maxBytes = 1 << 20
+const (
+	// maxBytes limits the text that the YAML parser gets at once, and so a file of settings.
+	maxBytes = 1 << 20
+	// MaxTreeBytes limits a file for ParseTree. It allows for a million entries with the longest names.
+	MaxTreeBytes = 256 << 20
+)
 
 // Read returns the text of the file at path as UTF-8, without a byte order mark. An error names the file.
-func Read(path string) ([]byte, error) {
-	text, err := read(path)
+func Read(path string) ([]byte, error) { return ReadUpTo(path, maxBytes) }
+
+// ReadUpTo is Read with another limit on the size of the file.
+func ReadUpTo(path string, limitBytes int) ([]byte, error) {
+	text, err := read(path, limitBytes)
 	if err == nil {
 		return text, nil
 	}
@@ -35,23 +42,23 @@ func Read(path string) ([]byte, error) {
 	return nil, fmt.Errorf("%s: %w", path, err)
 }
 
-func read(path string) ([]byte, error) {
+func read(path string, limitBytes int) ([]byte, error) {
 	file, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
 	defer file.Close()
-	return ReadFrom(file)
+	return ReadFrom(file, limitBytes)
 }
 
-// ReadFrom is Read for a stream. Its errors have no file name.
-func ReadFrom(r io.Reader) ([]byte, error) {
-	raw, err := io.ReadAll(io.LimitReader(r, maxBytes+1))
+// ReadFrom is ReadUpTo for a stream. Its errors have no file name.
+func ReadFrom(r io.Reader, limitBytes int) ([]byte, error) {
+	raw, err := io.ReadAll(io.LimitReader(r, int64(limitBytes)+1))
 	if err != nil {
 		return nil, err
 	}
-	if len(raw) > maxBytes {
-		return nil, fmt.Errorf("it is longer than %d bytes, which is too long for a configuration", maxBytes)
+	if len(raw) > limitBytes {
+		return nil, fmt.Errorf("it is longer than %d bytes, which is too long for a configuration", limitBytes)
 	}
 	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), raw)
 	if err != nil {

@@ -2,7 +2,6 @@ package plumbing
 
 import (
 	"context"
-	"slices"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
@@ -39,26 +38,26 @@ func (s Sources) Text(x *protocol.Rule) string {
 
 // GroupSources returns the sources of a group's rules.
 func GroupSources(ctx context.Context, c *client.Client, group string) (Sources, error) {
-	a, err := showSources(ctx, c, group)
-	if err != nil {
-		return nil, err
-	}
-	sources := Sources{}
-	for _, x := range a.Rules {
-		sources[x.Number] = x.Source
-	}
-	return sources, nil
+	rules, _, err := GroupAndFilterSources(ctx, c, group)
+	return rules, err
 }
 
-// MayWorkersAddTags reports whether no operator has set the filter of a group on a topic.
-func MayWorkersAddTags(ctx context.Context, c *client.Client, group, topic string) (bool, error) {
-	a, err := showSources(ctx, c, group)
-	return err == nil && !slices.Contains(a.Topics, topic), err
-}
-
-func showSources(ctx context.Context, c *client.Client, group string) (a protocol.ShowSourcesAnswer, err error) {
+// GroupAndFilterSources is like GroupSources, and also returns the topics on which an operator has set the group's filter.
+// Workers may add tags to the other filters.
+func GroupAndFilterSources(ctx context.Context, c *client.Client, group string) (rules Sources, isOperatorsFilter map[string]bool, err error) {
+	var a protocol.ShowSourcesAnswer
 	err = clienthook.Of(c).Call(ctx, protocol.OpShowSources, protocol.CheckName("group", group), &protocol.NameRequest{Name: group}, &a)
-	return a, err
+	if err != nil {
+		return nil, nil, err
+	}
+	rules, isOperatorsFilter = Sources{}, map[string]bool{}
+	for _, x := range a.Rules {
+		rules[x.Number] = x.Source
+	}
+	for _, topic := range a.Topics {
+		isOperatorsFilter[topic] = true
+	}
+	return rules, isOperatorsFilter, nil
 }
 
 // SourceOf returns the source of a unique rule or a schedule, which workers have declared or an operator has set.
