@@ -288,13 +288,13 @@ func (a *app) dlqShow() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			body, err := x.Message.Body()
-			if err != nil {
-				return err
-			}
+			body, bodyErr := x.Message.Body()
 			message := showMessage(x.Message, body)
+			if bodyErr != nil { // the attempts are of use without the body
+				message.Body = nil
+			}
 			line := shownDead{deadLineOf(x), messagejson.Attempts(history), history.Checkpoint, &message, history.Traceback}
-			return a.print(line, func(w io.Writer) { deadTable(w, x, history, body) })
+			return cmp.Or(a.print(line, func(w io.Writer) { deadTable(w, x, history, body) }), bodyErr)
 		}),
 	}
 	c.Flags().StringVar(&group, "group", "", "group that has the dead letter")

@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"math"
 
@@ -101,11 +102,12 @@ func (a *app) runPeek(unlimited context.Context, c *client.Client, f *peekFlags)
 		messages = merge(messages, seen.Messages, f.max)
 		last = seen
 	}
-	if err := a.printPeeked(messages, queues > 1); err != nil {
-		return err
-	}
+	err := a.printPeeked(messages, queues > 1)
 	if unreadable > 0 {
-		return fmt.Errorf("%s could not be read; check the broker's disk", counted(unreadable, "message"))
+		err = errors.Join(err, fmt.Errorf("%s could not be read; check the broker's disk", counted(unreadable, "message")))
+	}
+	if err != nil {
+		return err
 	}
 	switch left := there - min(there, uint64(len(messages))); {
 	case queues > 1 && left > 0:
@@ -135,8 +137,10 @@ func merge(first, other []*client.StoredMessage, most int) []*client.StoredMessa
 	return merged
 }
 
+// printPeeked prints the messages whose bodies can be read, and then returns an error that names the others.
 func (a *app) printPeeked(messages []*client.StoredMessage, withQueue bool) error {
 	out, terminal := bufio.NewWriter(a.stdout), isTerminal(a.stdout)
+	var skipped []error
 	for _, m := range messages {
 		place := fmt.Sprint(m.Offset)
 		if withQueue {
@@ -144,7 +148,8 @@ func (a *app) printPeeked(messages []*client.StoredMessage, withQueue bool) erro
 		}
 		body, err := m.Body()
 		if err != nil {
-			return fmt.Errorf("offset %s: %w", place, err)
+			skipped = append(skipped, fmt.Errorf("offset %s: %w", place, err))
+			continue
 		}
 		switch {
 		case a.json():
@@ -158,7 +163,10 @@ func (a *app) printPeeked(messages []*client.StoredMessage, withQueue bool) erro
 			return err
 		}
 	}
-	return out.Flush()
+	if err := out.Flush(); err != nil {
+		return err
+	}
+	return errors.Join(skipped...)
 }
 
 // keySearch is one run of "peek --key". The broker has no index of keys, so the search reads the topic page by page.

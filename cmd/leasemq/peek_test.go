@@ -9,7 +9,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/mmaplog"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // Without --queue messages are seen wherever they lie, and those that are left out are counted.
@@ -71,6 +75,48 @@ func TestPeekPrintsTheMessagesAroundADamagedOne(t *testing.T) {
 		code := run(t.Context(), t, []string{"peek", "--topic", "t", "--addr", b.Addr}, nil, &stdout, &stderr)
 		if code != 1 || stdout.String() != "0\tfirst\n2\tthird\n" || !strings.Contains(stderr.String(), "1 message could not be read") {
 			t.Errorf("exit code %d, output %q, error %q", code, &stdout, &stderr)
+		}
+	})
+}
+
+func TestATruncatedSnappyBodyHidesNothingElse(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		c := dial(t, b)
+		at(t, b, "", "topic", "create", "t", "--queues", "1")
+		at(t, b, "", "send", "--topic", "t", "--key", "k", "first")
+		m := codec.Message{Key: "k", Body: bytes.Repeat([]byte("second"), 1000)}
+		noError(t, m.Compress(codec.S2))
+		m.Body = m.Body[:len(m.Body)-1]
+		payload, err := m.Append(nil)
+		noError(t, err)
+		request := protocol.SendRequest{Topic: "t", Messages: [][]byte{payload}}
+		noError(t, clienthook.Of(c).Call(within(t), protocol.OpSend, nil, &request, new(protocol.SendAnswer)))
+		at(t, b, "", "send", "--topic", "t", "--key", "k", "third")
+		for _, flags := range [][]string{nil, {"--key", "k"}} {
+			r := leasemq(t, nil, append([]string{"peek", "--topic", "t", "--addr", b.Addr}, flags...)...)
+			if r.code != exitError || r.stdout != "0\tfirst\n2\tthird\n" || !strings.Contains(r.stderr, "offset 1: ") {
+				t.Errorf("peek %v: %+v", flags, r)
+			}
+		}
+
+		at(t, b, "", "group", "create", "g", "--topic", "t")
+		s, err := c.Register(within(t), "g", client.RegisterOptions{})
+		noError(t, err)
+		batch, err := s.Pop(within(t), client.PopOptions{Topic: "t", Max: 3})
+		noError(t, err)
+		for _, d := range batch.Deliveries {
+			noError(t, s.Reject(within(t), d, "no such account"))
+		}
+		if out := at(t, b, "", "dlq", "list", "--group", "g", "--all").stdout; strings.Count(out, "no such account") != 3 {
+			t.Errorf("dlq list printed\n%s", out)
+		}
+		for _, format := range []string{"text", "json"} {
+			r := leasemq(t, nil, "dlq", "show", "--group", "g", batch.Deliveries[1].ID.String(), "-o", format, "--addr", b.Addr)
+			if r.code != exitError || !strings.Contains(r.stdout, "no such account") || strings.Contains(r.stdout, `"body"`) ||
+				!strings.Contains(r.stderr, "compressed body") {
+				t.Errorf("dlq show as %s: %+v", format, r)
+			}
 		}
 	})
 }
