@@ -101,6 +101,43 @@ func TestAJobWhoseTagNoWorkerHasWaitsForDaysAndIsNamed(t *testing.T) {
 	c.gets(idle, "second")
 }
 
+func TestAJobWhoseTagNoWorkerHasFreesItsOrderedKeyAtItsStartDeadline(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, nil)
+	c, s := r.sharedGroup(protocol.GroupRules{Ordered: true})
+	first := keyedJob("k", "b", "first")
+	first.Properties = []codec.Property{{Name: codec.PropertyStartWithin, Value: "3000"}}
+	c.send("jobs", first, keyedJob("k", "a", "second"))
+	for range 2 { // before the deadline
+		c.wantFirstAttempts(s, "a", 10)
+		r.e.leader().EndLateRetries()
+		c.keepAlive(2*time.Second, s)
+	}
+	r.e.leader().EndLateRetries()
+	c.wantFirstAttempts(s, "a", 10, "second")
+	if dead := c.dead(protocol.ListDeadRequest{Group: "g"}); len(dead) != 1 {
+		t.Errorf("the dead letters are %+v", dead)
+	}
+}
+
+func TestJobsWhoseTagNoWorkerHasAskForOneHandler(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, nil)
+	c, s := r.sharedGroup(protocol.GroupRules{})
+	wantDemand := func(want uint64) {
+		t.Helper()
+		var a protocol.ShowDemandAnswer
+		if c.ok(protocol.OpShowDemand, 0, &protocol.NameRequest{Name: "g"}, &a); a.Handlers != want {
+			t.Errorf("the demand is %d, want %d", a.Handlers, want)
+		}
+	}
+	c.send("jobs", slices.Repeat([]codec.Message{tagged("b")}, 50)...)
+	c.wantFirstAttempts(s, "a", 10)
+	wantDemand(1)
+	c.wantFirstAttempts(c.register("g", "b").Session, "b", 1, "b")
+	wantDemand(50)
+}
+
 func TestAWaitingPopGetsItsJobBehindAnOlderPopWithOtherTags(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, nil)

@@ -20,6 +20,7 @@ type asideSet struct {
 	byTag   map[uint64]map[uint16]*linked.List // by tag and queue: the *asideLine whose turn is next comes first
 	lines   map[asideName]*asideLine
 	byEntry map[uint32]asideMessage
+	counts  map[asideName]uint32 // by tag and queue
 }
 
 type asideName struct {
@@ -51,6 +52,7 @@ func (t *Table) SetAside(slot uint32, queue uint16, offset, tag uint64) {
 	if set == nil {
 		set = &asideSet{
 			byTag: map[uint64]map[uint16]*linked.List{}, lines: map[asideName]*asideLine{}, byEntry: map[uint32]asideMessage{},
+			counts: map[asideName]uint32{},
 		}
 		if t.aside == nil {
 			t.aside = map[uint32]*asideSet{}
@@ -59,8 +61,10 @@ func (t *Table) SetAside(slot uint32, queue uint16, offset, tag uint64) {
 	}
 	line := set.ensureLine(asideName{tag, t.keyQueueOf(i), queue})
 	set.byEntry[i] = asideMessage{line, line.entries.PushBack(i)}
+	set.counts[asideName{tag: tag, queue: queue}]++
 	t.cursors.Mut(e.cursor).nAside++
 	t.makeUnready(i)
+	t.reportBlocker(i)
 }
 
 func (s *asideSet) ensureLine(name asideName) *asideLine {
@@ -112,6 +116,8 @@ func (t *Table) leaveAside(c *cursor, i uint32) {
 	delete(set.byEntry, i)
 	name := m.line.name
 	turns := set.byTag[name.tag][name.queue]
+	all := asideName{tag: name.tag, queue: name.queue}
+	set.counts[all]--
 	m.line.entries.Remove(m.place)
 	if m.line.entries.Len() > 0 {
 		turns.MoveToBack(m.line.turn)
@@ -121,6 +127,7 @@ func (t *Table) leaveAside(c *cursor, i uint32) {
 	delete(set.lines, name)
 	if turns.Len() == 0 {
 		delete(set.byTag[name.tag], name.queue)
+		delete(set.counts, all)
 	}
 	if len(set.byTag[name.tag]) == 0 {
 		delete(set.byTag, name.tag)
@@ -227,6 +234,14 @@ func (t *Table) IsAside(slot uint32, queue uint16, offset uint64) bool {
 func (t *Table) isAside(slot, i uint32) bool {
 	set := t.aside[slot]
 	return set != nil && set.byEntry[i].line != nil
+}
+
+// NumAside returns how many messages with a tag are set aside in a queue.
+func (t *Table) NumAside(slot uint32, queue uint16, tag uint64) uint32 {
+	if set := t.aside[slot]; set != nil {
+		return set.counts[asideName{tag: tag, queue: queue}]
+	}
+	return 0
 }
 
 // EachAsideTag calls visit for each tag that has messages set aside in a queue, with the offset of the one that is next.

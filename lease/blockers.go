@@ -4,19 +4,23 @@ import "github.com/leasemq/leasemq/codec"
 
 // In an ordered group, a retrying message blocks its key until its back-off ends. If that is after its start deadline,
 // the key would wait for a message that never runs again. The table does not know deadlines, so it reports such
-// blockers to the broker, which reads them and appends a TOO_LATE record.
+// blockers to the broker, which reads them and appends a TOO_LATE record. A message that is set aside (aside.go) is a
+// blocker too.
 
-// Blocker names a retrying message that blocks its key.
+// Blocker names a message that blocks its key while it is retrying or set aside.
 type Blocker struct {
 	Sub uint32 // id of the subscription
 	codec.HeldMessage
 }
 
-// isBlocker reports whether entry i is in a back-off that blocks its key. The short wait after an expiry does not
-// count, because it is meant for a late ack.
+// isBlocker reports whether entry i blocks its key in a back-off, or while it is set aside. The short wait after an expiry
+// does not count, because it is meant for a late ack.
 func (t *Table) isBlocker(i uint32) bool {
 	e := t.entries.At(i)
-	if e.state != requeued || e.ready || e.ending.byTime() || e.ending == endedSuspended || t.cursors.At(e.cursor).sub == 0 {
+	if e.state != requeued || e.ready {
+		return false
+	}
+	if sub := t.cursors.At(e.cursor).sub; sub == 0 || (e.ending.byTime() || e.ending == endedSuspended) && !t.isAside(sub, i) {
 		return false
 	}
 	l := t.keyQueueOf(i)

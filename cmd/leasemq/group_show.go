@@ -248,7 +248,11 @@ func (g *groupShown) explainHoldups(w io.Writer) {
 		fmt.Fprintln(w)
 	}
 	for _, x := range g.UnwantedTags {
-		fmt.Fprintf(w, "No running worker has the tag %q of %s. Its jobs wait for one", x.Tag, x.Topic)
+		if x.Tag == "" {
+			fmt.Fprintf(w, "No running worker takes the jobs of %s that have no tag. They wait for one", x.Topic)
+		} else {
+			fmt.Fprintf(w, "No running worker has the tag %q of %s. Its jobs wait for one", x.Tag, x.Topic)
+		}
 		if g.Rules.Ordered {
 			fmt.Fprint(w, ", and block their order keys")
 		}

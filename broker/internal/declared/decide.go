@@ -157,7 +157,7 @@ func (g *Group) mayApply(right Right, s *setting, v uint64) bool {
 		return right == MayManage && s.isLimit
 	case right == MayManage:
 		return true
-	case s.isOrder && v != 0 && g.origins[rule("fair").Number].base == sourcedValue{protocol.SourceOperator, 1}:
+	case s.Flag == "ordered" && v != 0 && g.origins[rule("fair").Number].base == sourcedValue{protocol.SourceOperator, 1}:
 		return false // order would override the operator's fairness
 	default:
 		return base.source != protocol.SourceStored || !s.isLimit || s.safer(v, base.value) >= 0

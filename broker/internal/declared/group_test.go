@@ -67,7 +67,7 @@ func TestDecide(t *testing.T) {
 		"a declared back-off stays":               {earlier: []Worker{states(rules{BackOff: protocol.BackOffFixed})}, now: []Worker{states(rules{BackOff: protocol.BackOffNone}), states(rules{BackOff: protocol.BackOffFixed})}},
 		"a rate lapses in silence":                {earlier: []Worker{states(slow)}, now: []Worker{states(rules{})}, want: noRate},
 		"another topic's silence changes nothing": {earlier: []Worker{states(slow)}, now: []Worker{elsewhere}},
-		"order never lapses":                      {earlier: []Worker{states(rules{Ordered: true})}, now: []Worker{states(rules{})}},
+		"order never lapses":                      {earlier: []Worker{states(rules{Ordered: true, OnDead: protocol.OnDeadHold})}, now: []Worker{states(rules{})}},
 		"a stored value returns":                  {preset: rules{MaxFailures: 9}, earlier: []Worker{byDefault, states(rules{MaxFailures: 1})}, now: []Worker{byDefault}, want: rules{MaxFailures: 9}},
 		"an adjusted rule returns":                {earlier: []Worker{byDefault, states(rules{MaxTotalMs: 3000})}, now: []Worker{byDefault}, want: rules{MaxTotalMs: 24 * hour, InvisibleMs: 30_000}},
 		"a need lapses":                           {earlier: []Worker{needs(rules{MaxFailures: 41})}, now: []Worker{byDefault}, want: rules{MaxFailures: 25}},

@@ -15,7 +15,7 @@ type setting struct {
 	safer  func(a, b uint64) int
 	// isLimit marks a limit or an order. A stricter value that the code newly states overrides even the operator.
 	isLimit bool
-	// isOrder marks the order, which never lapses: workers must state that they need none.
+	// isOrder marks the rules of order. They never lapse, because a job that has run out of order cannot be undone.
 	isOrder bool
 	// onlyGrows marks a time for which jobs are kept.
 	onlyGrows bool
@@ -43,7 +43,7 @@ var settings = []setting{
 
 	{Rule: rule("ordered"), off: ruleNamed("unordered"), safer: higher, isLimit: true, isOrder: true},
 	{Rule: rule("fair"), off: ruleNamed("unfair"), safer: higher, isLimit: true},
-	{Rule: rule("on-dead"), safer: higher, isLimit: true},
+	{Rule: rule("on-dead"), safer: higher, isLimit: true, isOrder: true},
 	{Rule: rule("max-in-flight"), safer: lowerOrSome, isLimit: true},
 	{Rule: rule("max-per-key"), safer: lowerOrSome, isLimit: true},
 	{Rule: rule("max-key-rate"), period: rule("key-rate-per"), safer: slower, isLimit: true},

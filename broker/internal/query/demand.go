@@ -51,6 +51,13 @@ func (qs *Queries) demandOf(g *heartbeat.Group) uint64 {
 	laggingQueues, wantsWorkers := uint64(0), true
 	count := startCount{qs: qs, group: g.ID, nowMs: nowMs, keysLeft: keysPerReport, skipsLeft: keysPerReport}
 	count.planSample(subs, g.Rules.MaxInFlight)
+	unwanted := map[uint32][]uint64{} // the tags that no running worker has, by topic
+	for _, tag := range qs.leader.AppendUnwantedTags(nil, g.ID) {
+		unwanted[tag.Topic] = append(unwanted[tag.Topic], tag.Hash)
+	}
+	if len(unwanted) > 0 { // their jobs need one worker that has them, which then asks for more
+		sum.Allowed, sum.Due = 1, 1
+	}
 	for _, slot := range subs {
 		sub := st.Leases.At(slot)
 		facts := qs.factsOf(&sub, nowMs)
@@ -65,7 +72,11 @@ func (qs *Queries) demandOf(g *heartbeat.Group) uint64 {
 			}
 			jobs := node.QueueFacts(&pos, end, uint64(pos.Parked+pos.Returned)) // count applies the limits of the keys
 			room := uint64(facts.DemandRoom(jobs))
-			aside := min(uint64(pos.Aside), room) // their keys are not counted
+			wanted := uint64(pos.Aside)
+			for _, tag := range unwanted[sub.Topic] {
+				wanted -= uint64(st.Leases.NumAside(slot, uint16(q), tag))
+			}
+			aside := min(wanted, room) // their keys are not counted
 			starts := count.ofQueue(slot, uint16(q), queueSlot, &pos, room-aside)
 			sum.Leased += uint64(pos.Leased)
 			sum.Allowed += starts.Allowed + aside

@@ -18,13 +18,17 @@ const (
 	blockerSlice = 100
 	// refusedPause is how long the loop waits when the log or the limit on dead letters has no room.
 	refusedPause = time.Second
+	// Of the blockers that are set aside, up to watchSlice are compared with their deadlines once in each watchInterval.
+	watchSlice    = 4096
+	watchInterval = time.Second
 )
 
 // tooLateNeed is what the death of one retrying message requires of the log.
 var tooLateNeed = journal.Need{Bytes: node.SmallRecordBytes, Disk: journal.ForState}
 
 // LateRetries is the background loop that makes a blocker (lease/blockers.go) a dead letter if its back-off ends after
-// its start deadline. It does not wait for the deadline, because the next jobs of the key often have the same one.
+// its start deadline. It does not wait for the deadline, because the next jobs of the key often have the same one. A blocker
+// that is set aside can start at any time, so the loop watches it until its deadline has passed.
 //
 // The deadline is in the message's record, which must be read without the lock. The list of blockers is not stored: a
 // new leader scans the lease table for them. A blocker that the loop misses is found by a pop when its back-off ends.
@@ -35,15 +39,17 @@ type LateRetries struct {
 	died    func(sub uint32, queue uint16)
 
 	// Guarded by the journal lock.
-	unread   []lease.Blocker
-	scanning bool   // the lease table may have blockers that were not reported
-	scanFrom uint32 // where the scan continues
+	unread     []lease.Blocker
+	watched    map[lease.Blocker]codec.StartDeadline
+	scanning   bool   // the lease table may have blockers that were not reported
+	scanFrom   uint32 // where the scan continues
+	reviewAtMs int64  // lease clock before which the watched blockers are left alone
 }
 
 // NewLateRetries returns a loop that is not started. died is called with the subscription's slot and the queue of each
 // new dead letter.
 func NewLateRetries(letters *Letters, died func(sub uint32, queue uint16)) *LateRetries {
-	return &LateRetries{Node: letters.Node, letters: letters, died: died, scanning: true}
+	return &LateRetries{Node: letters.Node, letters: letters, died: died, scanning: true, watched: map[lease.Blocker]codec.StartDeadline{}}
 }
 
 // Start starts the loop.
@@ -65,12 +71,14 @@ func (lr *LateRetries) Rescan() {
 // blocker is a lease.Blocker with what is needed to judge it.
 type blocker struct {
 	lease.Blocker
-	topic uint32
-	look  lease.Look
+	topic   uint32
+	look    lease.Look
+	isAside bool
 }
 
 // Pass checks all noted blockers, and returns the time until the next pass. It takes the lock.
 func (lr *LateRetries) Pass(run background.Run) (pause time.Duration) {
+	lr.reviewWatched()
 	for more := true; more && run.Current(); {
 		var list, late []blocker
 		list, more, pause = lr.next()
@@ -90,6 +98,27 @@ func (lr *LateRetries) Pass(run background.Run) (pause time.Duration) {
 	return pause
 }
 
+// reviewWatched notes the watched blockers whose deadlines have passed, and forgets those that have stopped blocking. The order
+// of a map differs in each pass, so all of them get their turn. It takes the lock.
+func (lr *LateRetries) reviewWatched() {
+	lr.Lock()
+	defer lr.Unlock()
+	now, n := lr.Now(), 0
+	if now.LeaseMs < lr.reviewAtMs {
+		return
+	}
+	lr.reviewAtMs = now.LeaseMs + watchInterval.Milliseconds()/2 // new blockers start passes too
+	for b, deadline := range lr.watched {
+		if n++; n > watchSlice {
+			break
+		}
+		if _, blocks := lr.State.Leases.LookAtBlocker(b); !blocks || now.Misses(deadline, 0) {
+			delete(lr.watched, b)
+			lr.unread = append(lr.unread, b)
+		}
+	}
+}
+
 // next returns some of the noted messages that are still blockers. If more is false, the loop can sleep for pause. It
 // takes the lock.
 func (lr *LateRetries) next() (list []blocker, more bool, pause time.Duration) {
@@ -98,6 +127,9 @@ func (lr *LateRetries) next() (list []blocker, more bool, pause time.Duration) {
 	switch {
 	case len(lr.unread) == 0 && !lr.scanning:
 		lr.unread = nil
+		if len(lr.watched) > 0 {
+			return nil, false, watchInterval
+		}
 		return nil, false, background.Never
 	case lr.Tx.Admit(tooLateNeed) != nil || !lr.letters.HasRoom():
 		lr.startOver()
@@ -110,17 +142,26 @@ func (lr *LateRetries) next() (list []blocker, more bool, pause time.Duration) {
 	for _, b := range lr.unread[:n] {
 		if look, ok := lr.State.Leases.LookAtBlocker(b); ok && !look.Retried && !look.HasWaited {
 			slot, _ := lr.State.Leases.SlotOf(b.Sub)
-			list = append(list, blocker{Blocker: b, topic: lr.State.Leases.At(slot).Topic, look: look})
+			list = append(list, blocker{
+				Blocker: b, topic: lr.State.Leases.At(slot).Topic, look: look, isAside: lr.State.Leases.IsAside(slot, b.Queue, b.Offset),
+			})
 		}
 	}
 	lr.unread = lr.unread[n:]
 	return list, true, 0
 }
 
-// isLate reads the deadline of b, and reports whether b cannot meet it. It must be called without the lock.
+// isLate reads the deadline of b, and reports whether b cannot meet it. Otherwise it has b watched, if b is set aside.
+// It must be called without the lock.
 func (lr *LateRetries) isLate(b *blocker) bool {
 	job, ok := lr.ReadJob(state.MessageName{Topic: b.topic, Queue: b.Queue, Offset: b.Offset})
-	if !ok || !lr.Now().Misses(job.Deadline, b.look.AtMs) {
+	if !ok {
+		return false
+	}
+	if !lr.Now().Misses(job.Deadline, b.look.AtMs) {
+		if b.isAside && job.Deadline.WithinMs != 0 {
+			lr.Hold(func(*journal.Tx) { lr.watched[b.Blocker] = job.Deadline })
+		}
 		return false
 	}
 	h, err := lr.HistoryOf(history.Message{Sub: b.Sub, Queue: b.Queue, Offset: b.Offset})
