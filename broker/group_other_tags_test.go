@@ -150,6 +150,51 @@ func TestAWaitingPopGetsItsJobBehindAnOlderPopWithOtherTags(t *testing.T) {
 	r.wantUnwantedTags() // the second job waits for a busy worker
 }
 
+func TestAnOlderPopWithOtherTagsDoesNotHoldUpAWorkerForAWholeBurst(t *testing.T) {
+	t.Parallel()
+	const burst = 1000
+	r := newRig(t, nil)
+	c, s := r.sharedGroup(protocol.GroupRules{})
+	c.awaitTag(s, "a")
+	other := c.register("g", "b").Session
+	c.awaitTag(other, "b")
+	c.send("jobs", slices.Repeat([]codec.Message{tagged("b")}, burst)...)
+	r.commit()
+	e := r.e.enter()
+	defer e.Unlock()
+	session, _ := e.State.Sessions.Session(other)
+	var grants []uint32 // the low half of a token counts the grants
+	e.State.Leases.HeldBy(session.Slot, func(_ uint32, _ uint16, _, token uint64, _, _ uint8) { grants = append(grants, uint32(token)) })
+	if len(grants) != 1 || grants[0] > burst/10 {
+		t.Errorf("the worker has got its jobs with the grants %v", grants)
+	}
+}
+
+func TestAJobIsFoundBehindMoreBusyKeysThanOnePopPasses(t *testing.T) {
+	t.Parallel()
+	const busyKeys = 1100
+	r := newRig(t, unverified)
+	c, s := r.sharedGroup(protocol.GroupRules{MaxPerKey: 1})
+	other := c.register("g", "b").Session
+	var jobs []codec.Message
+	for key := range busyKeys {
+		jobs = append(jobs, keyedJob(fmt.Sprint(key), "b", "waits"), keyedJob(fmt.Sprint(key), "a", "runs"))
+	}
+	jobs = append(jobs, keyedJob("free", "b", "last"))
+	for part := range slices.Chunk(jobs, 500) {
+		c.send("jobs", part...)
+	}
+	numLeased := 0
+	for range 20 {
+		numLeased += len(c.pop(popWithTags(s, 256, "a")).Rows)
+	}
+	if numLeased != busyKeys {
+		t.Fatalf("%d keys are busy", numLeased)
+	}
+	c.wantFirstAttempts(other, "b", 1)
+	c.wantFirstAttempts(other, "b", 1, "last")
+}
+
 func TestJobsWithOtherTagsUseUpNoRate(t *testing.T) {
 	t.Parallel()
 	for _, rules := range []protocol.GroupRules{{MaxRate: 1, RatePerMs: 60_000}, {MaxKeyRate: 1, KeyRatePerMs: 60_000}} {

@@ -198,10 +198,20 @@ func (t *Table) OfferAside(slot uint32, o Offer, plan func()) {
 	}
 }
 
+// maxBusyLines is how many lines whose keys have no room one offer passes, for each tag and queue.
+const maxBusyLines = 1024
+
 // offerLines makes about o.Most messages of some lines ready, an equal share of each, and appends their entries to ready.
 func (t *Table) offerLines(ready []uint32, turns *linked.List, o *Offer) []uint32 {
 	share, end := (o.Most+turns.Len()-1)/turns.Len(), len(ready)+o.Most
+	numBusy := 0
 	for turn := turns.Front(); turn != nil && len(ready) < end; turn = turn.Next() {
+		if numBusy == maxBusyLines { // the next offer, which OnBusy has asked for, begins here
+			for turns.Front() != turn {
+				turns.MoveToBack(turns.Front())
+			}
+			break
+		}
 		at := turn.Value.(*asideLine).entries.Front()
 		for n := 0; at != nil && n < share; n, at = n+1, at.Next() {
 			i := at.Value.(uint32)
@@ -209,6 +219,7 @@ func (t *Table) offerLines(ready []uint32, turns *linked.List, o *Offer) []uint3
 			if l := t.keyQueueOf(i); l != 0 {
 				if room, _ := t.roomOfKey(t.keyQueues.At(l).key, o.NowMs); room <= uint32(n) {
 					o.OnBusy()
+					numBusy++
 					t.makeUnready(i)
 					break
 				}
@@ -234,6 +245,14 @@ func (t *Table) IsAside(slot uint32, queue uint16, offset uint64) bool {
 func (t *Table) isAside(slot, i uint32) bool {
 	set := t.aside[slot]
 	return set != nil && set.byEntry[i].line != nil
+}
+
+// Aside returns how many messages of all subscriptions are set aside.
+func (t *Table) Aside() (n int) {
+	for _, set := range t.aside {
+		n += len(set.byEntry)
+	}
+	return n
 }
 
 // NumAside returns how many messages with a tag are set aside in a queue.

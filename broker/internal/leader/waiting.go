@@ -22,6 +22,8 @@ func (e waitlistEnv) Try(w *Pop, nowMs int64, expired bool) (waitlist.Outcome, i
 		return outcome, w.serveWeight()
 	case outcome == waitlist.Searching && ld.planner.bySub[w.sub].sorting.unfinished:
 		outcome = waitlist.Sorting
+	case outcome == waitlist.Searching && w.isSelective:
+		outcome = waitlist.OtherTags
 	case outcome == waitlist.LogFull && expired:
 		if err := ld.Tx.Admit(grantNeed); err != nil { // the disk is the cause, so a short wait would not help
 			ld.pops.setRefusal(w, err)

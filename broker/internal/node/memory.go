@@ -92,6 +92,7 @@ func (rd *Reader) stateBytes() (sum int64) {
 		{leases.Settled(), 2 * lease.SettledBytes}, // with its past attempts
 		{leases.Results(), 56},
 		{leases.Parked(), 9},
+		{leases.Aside(), 100}, // only the leader has these, and they shrink when it restarts
 		{leases.KeyQueues(), 144},
 		{st.Topics.Copies(), copyBytes},
 		{st.Steps.Len() + st.Steps.NumJobs(), 75},

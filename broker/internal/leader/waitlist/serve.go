@@ -16,6 +16,7 @@ const (
 	OutputFull           // its connection has too much unsent output; see List.AwaitOutput
 	Searching            // the attempt has only skipped jobs, and the next one continues
 	Sorting              // like Searching, but it may take long, so other subscriptions go first
+	OtherTags            // like Searching, but it has skipped jobs that a later pop may want, so the line goes on
 	IndexLoading         // see List.AwaitIndex
 	LogFull              // the log's buffer has no room for a grant
 	Gone                 // its session has ended, or its subscription was deleted
@@ -101,13 +102,16 @@ func (l *List[P]) serveLine(sub uint32, nowMs int64, limit *int) (stoppedBy Outc
 			}
 		case IndexLoading:
 			if t.Queue == AnyQueue { // the later pops must not overtake it
-				return 0, false
+				return stoppedBy, stopped
 			}
+		case OtherTags:
+			*limit -= cost
+			stoppedBy, stopped = Searching, true
 		case Searching, Sorting, LogFull:
 			return outcome, true
 		}
 	}
-	return 0, false
+	return stoppedBy, stopped
 }
 
 // Expire answers up to limit pops whose await time is over, and reports whether more are due. It tries each pop once more,
@@ -120,13 +124,13 @@ func (l *List[P]) Expire(nowMs int64, limit int) (more bool) {
 			return
 		}
 		outcome, _ := l.env.Try(e.pop, nowMs, true)
-		if outcome == Searching || outcome == Sorting { // the skipped jobs may have been the last ones
+		if outcome == Searching || outcome == Sorting || outcome == OtherTags { // the skipped jobs may have been the last ones
 			outcome, _ = l.env.Try(e.pop, nowMs, true)
 		}
 		switch outcome {
 		case Granted, Refused:
 			l.answer(e)
-		case Searching, Sorting:
+		case Searching, Sorting, OtherTags:
 			l.wheel.Schedule(id, nowMs+undecidedRetryMs)
 			l.makeOverdue(e)
 		case OutputFull:
