@@ -43,15 +43,15 @@ func (a *app) groupFilter() *cobra.Command {
 		Args: oneName("group"),
 		Long: `Shows or changes the tag filter with which a group reads a topic.
 
-Workers add the tags that they name, and postpone a job whose tag they lack. Only this command removes
+Workers add the tags that they name, and get only the jobs with those tags. Only this command removes
 a tag: change the filter, and then deploy the workers without it. Once you have set the filter, a worker
 with a further tag waits until you add that tag, or until --hand-back lets workers add tags again.
 
 A worker that names no tag does not start while the filter is one that other consumers have set. Use
 --all if it should get every message, or --keep to make that filter yours.
 
-The gateway refuses RocketMQ consumers unless they ask for exactly the filter's tags. Always change
-the filter first, and then deploy them. New messages wait meanwhile.
+The gateway refuses a RocketMQ consumer with a tag that the filter lacks. Always change the filter
+first, and then deploy the consumers. Messages with a new tag wait meanwhile.
 
 Leased jobs finish as usual. Other messages that do not match the new filter are skipped, including
 retrying ones. Messages that were skipped earlier stay skipped; use 'leasemq group reset' to deliver
