@@ -190,7 +190,10 @@ def test_a_worker_runs_only_tasks_whatever_a_message_names(site, sender):
     sent += [sender.send("django-default", body, tag="django_tasks.echo") for body in ('{"args":"x"}', '{"x":1}', "[")]
     good = sender.send("django-default", {"args": [1]}, tag="django_tasks.echo")
     site.start()
-    wait_for(lambda: all((s := sender.status(job)).attempt and s.state != "leased" for job in sent), "postponements")
+    known = sent[len(tags) :]
+    wait_for(lambda: all((s := sender.status(job)).attempt and s.state != "leased" for job in known), "postponements")
+    show = ("group", "show", "django-default")
+    wait_for(lambda: site.project.broker.run(*show).count("No running worker") == len(tags), "the unknown tasks")
     assert sender.wait(good, timeout=PATIENCE).json() == fresh(good).return_value == [[1], {}]
     assert not any(sender.status(job).ended for job in sent[:-1])
     assert sender.status(sent[-1]).state == "dead"  # no version of the task can read a body that is no JSON object

@@ -117,13 +117,13 @@ def test_a_new_group_has_room_for_the_retries(app, retries, attempts):
 
 
 @pytest.mark.parametrize(
-    ("tag", "error"),
+    ("tag", "dead"),
     [
-        ("os.system\n", r'unknown task "os.system\n"'),
-        ("once", 'task "once": cannot decode the arguments: new: unknown name'),
+        ("os.system\n", []),
+        ("once", [(137, 'task "once": cannot decode the arguments: new: unknown name')]),
     ],
 )
-def test_a_job_that_cannot_run_is_postponed_for_an_hour_and_then_fails(app, caplog, monkeypatch, tag, error):
+def test_after_an_hour_of_postponements_only_a_job_of_an_unknown_task_still_waits(app, caplog, monkeypatch, tag, dead):
     monkeypatch.setattr(time, "monotonic", lambda: 0)
     app.task(name="once", retries=0)(lambda: None)
     app.configure_tasks(max_failures=2)
@@ -133,7 +133,7 @@ def test_a_job_that_cannot_run_is_postponed_for_an_hour_and_then_fails(app, capl
             queue.drain(delayed=True)
         assert (queue.dead, caplog.text.count("postponed job")) == ([], 1)
         queue.drain(delayed=True)
-        assert [(job.attempt, job.error) for job in queue.dead] == [(137, error)]
+        assert [(job.attempt, job.error) for job in queue.dead] == dead
 
 
 def test_what_could_never_end_is_an_error(app):

@@ -136,7 +136,12 @@ def test_a_running_job_can_be_cancelled(backend):
 def test_a_job_that_the_worker_cannot_run_is_postponed_despite_its_hooks(backend, tag, body):
     sent = a.app.send("tasks", body, tag=tag)
     backend()
-    wait_for(lambda: a.app.status(sent).state == "retrying", "the postponement")
+
+    def is_postponed():  # a broker keeps the job of an unknown task ready, and tells only its waiters why
+        is_retrying = a.app.status(sent).state == "retrying"
+        return is_retrying or "unknown task" in outcome(lambda: a.app.wait(sent, timeout=0.1))
+
+    wait_for(is_postponed, "the postponement")
     assert a.app.cancel(sent)
 
 

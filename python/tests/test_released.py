@@ -14,13 +14,18 @@ from leasemq.testing import Broker
 
 LAST_RELEASE = "26970368"
 
+TESTS_OF_CHANGED_BINARY = [
+    "test_django.py::test_a_worker_runs_only_tasks_whatever_a_message_names",
+    "test_inline.py::test_a_job_that_cannot_run_is_postponed_for_an_hour_and_then_fails",
+    "test_outcomes.py::test_a_job_that_the_worker_cannot_run_is_postponed_despite_its_hooks",
+]
+"""The tests of the release that its own package fails on purpose with this binary."""
+
 TESTS_OF_CHANGED_BEHAVIOR = [
+    *TESTS_OF_CHANGED_BINARY,
     "test_wire.py::test_hello",
 ]
 """The tests of the release that this package fails on purpose."""
-
-TESTS_OF_CHANGED_BINARY = []
-"""The tests of the release that its own package fails on purpose with this binary."""
 
 TEST_OF_EQUAL_VERSIONS = "test_rules.py::test_the_durations_are_those_of_the_binary"
 """A test of the release that requires the package to know exactly the flags of the binary."""
