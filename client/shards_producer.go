@@ -16,6 +16,7 @@ import (
 // fails.
 type ShardedProducer struct {
 	shardedDoor
+	//lint:ignore U1000 The check misses the unexported method of another package.
 	senderMark
 	shards    *Shards
 	producers []*Producer

@@ -301,12 +301,6 @@ func (dc *declarations) claimantsOf(id uint32) *claimants {
 	return group
 }
 
-// hasUndeclared reports whether a live worker of a group has no claim.
-func (dc *declarations) hasUndeclared(id uint32) bool {
-	group := dc.byGroup[id]
-	return group != nil && len(group.unheard) > 0
-}
-
 // hasUnknown reports whether a worker without a claim counts for a group.
 func (dc *declarations) hasUnknown(id uint32) bool {
 	group := dc.byGroup[id]

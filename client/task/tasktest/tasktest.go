@@ -55,6 +55,7 @@ var _ task.Sender = (*Queue)(nil)
 // Queue is a task.Sender that keeps its jobs in memory, and runs them when the test asks. Send is safe for concurrent use,
 // and so is Wait. A task may call both.
 type Queue struct {
+	//lint:ignore U1000 The check misses the unexported method of another package.
 	senderMark
 
 	// AllowFailures lets jobs be retried after an ordinary error or a panic. By default these fail the test and make the
