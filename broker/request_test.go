@@ -108,7 +108,7 @@ func TestListsThatWaitForAWorkerAreBounded(t *testing.T) {
 	} {
 		r := newRig(t, nil)
 		c, _ := r.keyed(protocol.GroupRules{})
-		c.ok(protocol.OpSetKeyLimit, 0, &protocol.SetKeyLimitRequest{Group: "g", Key: "k", Running: 1}, nil) // an empty list needs no worker
+		c.ok(protocol.OpSetKeyLimit, 0, &protocol.SetKeyLimitRequest{Group: "g", Key: "k", Running: 1, PerSecond: 1}, nil) // an empty list needs no worker
 		busy := make(chan struct{})
 		r.e.node.FindWorkers.Add(nil, func() { <-busy })
 		var ids []uint64
