@@ -177,6 +177,9 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 
 // rulesVersion is the first format version that has all of these group rules.
 func rulesVersion(list []codec.Rule) uint32 {
+	if len(list) > 0 && list[len(list)-1].Number > 32 {
+		return 16
+	}
 	if len(list) > 0 && list[len(list)-1].Number > 31 {
 		return 15
 	}

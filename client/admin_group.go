@@ -47,6 +47,9 @@ type GroupOptions struct {
 	MaxFailures, MaxExpiries, MaxSessionLosses int
 	// DeadFor is how long the group keeps a dead letter. A negative value means forever. Default: 30 days.
 	DeadFor time.Duration
+	// KeepResults is how long the group keeps the result of a job, from 1 s. A shorter time also applies to the results
+	// that are already stored. A negative value means forever. Default: 24 hours.
+	KeepResults time.Duration
 
 	// MaxInFlight is the maximum number of the group's leases per queue. Default and maximum: 10,000.
 	MaxInFlight int

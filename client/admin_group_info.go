@@ -37,7 +37,7 @@ type GroupRules struct {
 	BackOffMinMs, BackOffMaxMs uint32
 	// These three limits are reported as 16, 5 and 3 if they were never set, but are then not enforced.
 	MaxFailures, MaxExpiries, MaxSessionLosses uint8
-	DeadForMs                                  uint64 // math.MaxUint64 means forever
+	DeadForMs, KeepResultsMs                   uint64 // math.MaxUint64 means forever
 
 	MaxInFlight uint32
 	HoldMs      uint64 // math.MaxUint64 means forever

@@ -8,6 +8,9 @@ const TypeResult Type = 110
 // RowResults is a ResultsRow of the preceding subscription. It needs format version 9.
 const RowResults RowKind = 110
 
+// KeepResultsFormat is the first format in which a group can have its own time for results.
+const KeepResultsFormat = 16
+
 // ResultKind says what the data of a Result is. The numbers are part of the on-disk format.
 type ResultKind uint8
 

@@ -4,16 +4,18 @@ import (
 	"fmt"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // The data of a result stays in its RESULT record. The table keeps only where that record is, by subscription and
 // message id, so a result can be found after retention has deleted its message, and survives a reset.
 //
-// Results are forgotten as tombstones are (settled.go): after 24 hours, or when there are more than MaxResults, in which
-// case the subscription that has the most loses its oldest.
+// Results are forgotten as tombstones are (settled.go): after the time that their group sets, or when there are more than
+// MaxResults, in which case the subscription that has the most loses its oldest.
 
 const (
-	resultLifeMs = 24 * 60 * 60 * 1000
+	// minRowLifeMs keeps the row of a result that expires sooner, for the waits that began before it expired.
+	minRowLifeMs = 60_000
 	// MaxResults limits the results of all subscriptions, each of which takes 56 bytes of memory. It is not
 	// configurable, because a replay must forget the same results.
 	MaxResults = 4 << 20
@@ -48,9 +50,62 @@ type resultSet struct {
 	live    int // excludes the results of dropped subscriptions
 	bySize  sizeHeap
 	dropped []uint32 // the first rows of the lists of dropped subscriptions, which are freed in steps
+	// keepMs has the time for which results stay, by group id, unless that is the default. It is derived from the rules.
+	keepMs map[uint32]int64
 }
 
-func newResultSet() resultSet { return resultSet{rowMap: newRowMap[result](), max: MaxResults} }
+func newResultSet() resultSet {
+	return resultSet{rowMap: newRowMap[result](), max: MaxResults, keepMs: map[uint32]int64{}}
+}
+
+// resultLifeMs returns how long the results of a subscription stay.
+func (t *Table) resultLifeMs(slot uint32) int64 {
+	if ms, ok := t.results.keepMs[t.subs.At(slot).group]; ok {
+		return ms
+	}
+	return protocol.DefaultKeepResultsMs
+}
+
+// KeepResultsFor sets how long the results of a group stay, including those that it already has. A change forgets the
+// results that have expired by either time, so that a longer time brings none back. It visits all of the group's results.
+func (t *Table) KeepResultsFor(group uint32, ms uint64, stampMs int64) {
+	const longestMs = 1 << 62 // can be added to a time
+	lifeMs := int64(min(ms, longestMs))
+	for _, slot := range t.ofGroup[group] {
+		if oldMs := t.resultLifeMs(slot); oldMs != lifeMs {
+			t.dropResultsUpTo(slot, stampMs-min(oldMs, lifeMs))
+		}
+	}
+	if lifeMs == protocol.DefaultKeepResultsMs {
+		delete(t.results.keepMs, group)
+	} else {
+		t.results.keepMs[group] = lifeMs
+	}
+}
+
+// dropResultsUpTo forgets the results of a subscription that were stored at or before sinceMs. They need not be the first
+// in its list, because a result from after a reset takes the place of the earlier one.
+func (t *Table) dropResultsUpTo(slot uint32, sinceMs int64) {
+	l, set := &t.subs.Mut(slot).results, &t.results
+	l.tail = 0
+	for i, next := l.head, uint32(0); i != 0; i = next {
+		r := set.rows.At(i)
+		next = r.next
+		switch {
+		case r.sinceMs > sinceMs:
+			l.tail = i
+			continue
+		case l.tail == 0:
+			l.head = next
+		default:
+			set.rows.Mut(l.tail).next = next
+		}
+		l.count--
+		set.live--
+		set.remove(i)
+	}
+	set.bySize.resize(slot, l.count)
+}
 
 // Result applies the RESULT record at a log position, which acks a message and stores its result.
 func (t *Table) Result(r *codec.Result, position uint64, stampMs int64) {
@@ -80,18 +135,36 @@ func (t *Table) MoveResult(r *codec.ResultCopy, position uint64) {
 // ResultsBetween returns the log positions of the results that lie in the range [first, end), and that have not expired
 // at nowMs on the lease clock. It continues at from and stops at next, as NotesBetween does.
 func (t *Table) ResultsBetween(first, end uint64, nowMs int64, from uint32, limit int) (positions []uint64, next uint32) {
+	next = t.EachResultBetween(first, end, nowMs, from, limit, func(x PlacedResult) {
+		positions = append(positions, x.Position)
+	})
+	return positions, next
+}
+
+// PlacedResult says where the log has a result, and whose it is.
+type PlacedResult struct {
+	Position     uint64
+	Group, Topic uint32 // ids
+	SinceMs      int64  // when it was stored, on the lease clock
+}
+
+// EachResultBetween is like ResultsBetween, but calls visit for each result. visit must not change the table.
+func (t *Table) EachResultBetween(
+	first, end uint64, nowMs int64, from uint32, limit int, visit func(PlacedResult),
+) (next uint32) {
 	rows := t.results.rows
 	for i := max(from, 1); i < rows.End(); i++ {
 		if limit--; limit < 0 {
-			return positions, i
+			return i
 		}
-		if r := rows.At(i); rows.Used(i) && r.position >= first && r.position < end && nowMs < r.sinceMs+resultLifeMs {
-			if _, ok := t.byID[r.sub]; ok {
-				positions = append(positions, r.position)
+		if r := rows.At(i); rows.Used(i) && r.position >= first && r.position < end {
+			if slot, ok := t.byID[r.sub]; ok && nowMs < r.sinceMs+t.resultLifeMs(slot) {
+				s := t.subs.At(slot)
+				visit(PlacedResult{Position: r.position, Group: s.group, Topic: s.topic, SinceMs: r.sinceMs})
 			}
 		}
 	}
-	return positions, 0
+	return 0
 }
 
 // ResetToken returns the newest fencing token at the latest reset of one of a subscription's queues, or 0 if there was
@@ -135,11 +208,11 @@ func (t *Table) dropOldestResult(slot uint32) {
 	set.remove(i)
 }
 
-// expireResults forgets up to evictPerRecord results of a subscription that are at least 24 hours old at stampMs.
+// expireResults forgets up to evictPerRecord results of a subscription that have expired at stampMs.
 func (t *Table) expireResults(slot uint32, stampMs int64) {
 	for range evictPerRecord {
 		i := t.subs.At(slot).results.head
-		if i == 0 || t.results.rows.At(i).sinceMs+resultLifeMs > stampMs {
+		if i == 0 || t.results.rows.At(i).sinceMs+max(t.resultLifeMs(slot), minRowLifeMs) > stampMs {
 			return
 		}
 		t.dropOldestResult(slot)
@@ -178,7 +251,7 @@ func (t *Table) ResultOf(slot uint32, id codec.MessageID, nowMs int64) (x codec.
 		return x, false
 	}
 	x = t.results.rows.At(i).kept()
-	return x, x.ID == id && nowMs < x.SinceMs+resultLifeMs
+	return x, x.ID == id && nowMs < x.SinceMs+t.resultLifeMs(slot)
 }
 
 // TopicOfResult returns the id of the topic in which a message has a result, or 0 if it has none at nowMs on the lease

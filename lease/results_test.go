@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // finishNext leases the next message of queue 0, and acks it with a result.
@@ -38,7 +39,7 @@ func TestResultsAreForgottenByAgeAndByNumber(t *testing.T) {
 	}
 	s.wantResults("above the limit", done, false, true, true, true)
 
-	s.advance(resultLifeMs - 2*second)
+	s.advance(protocol.DefaultKeepResultsMs - 2*second)
 	s.wantResults("after a day", done, false, false, false, true)
 	s.send(0, 1)
 	s.ack(s.pop1(worker, 30*second))

@@ -11,6 +11,9 @@ const (
 	defaultStalledMs        = 10 * 60 * 1000
 )
 
+// DefaultKeepResultsMs is the default of GroupRules.KeepResultsMs.
+const DefaultKeepResultsMs = 24 * 60 * 60 * 1000
+
 // WithDefaults returns r with its zero fields set to their defaults. It adapts a default to related rules that are set,
 // so that one valid rule never makes the result invalid.
 func (r GroupRules) WithDefaults() GroupRules {

@@ -17,6 +17,9 @@ func (r GroupRules) Known(version uint8, features uint64) GroupRules {
 	if version < 2 {
 		r.KeyRatePerMs = 0
 	}
+	if version < 3 {
+		r.KeepResultsMs = 0
+	}
 	if features&FeatureRuleList == 0 {
 		clearRules(&r, laterRules())
 	}

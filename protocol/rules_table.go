@@ -42,6 +42,7 @@ type GroupRules struct {
 	Fair             bool   // a pop gets the next message of the order key with the fewest leased messages
 	Unfair           bool   // clears Fair in UPDATE_GROUP; never stored
 	KeyRatePerMs     uint32 // the period of MaxKeyRate; needs version 2 of the protocol
+	KeepResultsMs    uint64 // how long results are kept, or HoldForever; needs version 3 of the protocol
 }
 
 // UnlimitedRate in MaxRate removes the limit in UPDATE_GROUP, where 0 keeps the current value. It is never stored.
@@ -89,7 +90,7 @@ const (
 )
 
 // HoldForever in HoldMs keeps a group's unfinished messages however long it has no session. In DeadForMs, it keeps dead
-// letters until they are retried or dropped.
+// letters until they are retried or dropped, and in KeepResultsMs, it keeps results without a time limit.
 const HoldForever uint64 = 1<<64 - 1
 
 // UnlimitedTotal in MaxTotalMs removes the limit in UPDATE_GROUP, where 0 keeps the current value. It is never stored.
@@ -296,6 +297,11 @@ var Rules = []Rule{
 		Number: 32, Name: "key rate per", Flag: "key-rate-per", Default: DefaultRatePerMs, Least: 1000, Most: MaxKeyRatePerMs,
 		Meaning:   "period of --max-key-rate, over which the starts of a key are evenly spaced",
 		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.KeyRatePerMs }),
+	},
+	{
+		Number: 33, Name: "keep results", Flag: "keep-results", Default: DefaultKeepResultsMs, Least: 1000, Most: HoldForever, Unlimited: HoldForever,
+		Meaning:   "how long the result of a job is kept, counted while the broker runs; a shorter time also applies to stored results",
+		ruleField: numberField(func(r *GroupRules) *uint64 { return &r.KeepResultsMs }),
 	},
 }
 

@@ -402,6 +402,7 @@ func (f *profileFlag) complete(r protocol.GroupRules) protocol.GroupRules {
 var leaseRules = []string{
 	"invisible", "max-invisible", "max-renewals", "max-total", "back-off", "back-off-min", "back-off-max",
 	"max-failures", "max-expiries", "max-session-losses", "max-in-flight", "dead-for", "on-dead", "on-stalled",
+	"keep-results",
 }
 
 // warnOfRules warns about rules that the broker accepted but that will not have the expected effect. It fetches the

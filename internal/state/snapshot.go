@@ -240,6 +240,7 @@ func (l *Loader) loadRow(kind codec.RowKind, b []byte) error {
 		}
 		err := l.st.Sessions.LoadGroupRules(&r)
 		l.st.setKeyRules(r.ID, 0)
+		l.st.setKeepResults(r.ID, 0)
 		return err
 	case codec.RowSession:
 		var r codec.SessionRow

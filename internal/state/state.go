@@ -188,6 +188,7 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 	case *codec.GroupRules:
 		err := st.Sessions.GroupRules(r, h.WallMs, st.Leases.NewestToken())
 		st.setKeyRules(r.ID, h.LeaseMs)
+		st.setKeepResults(r.ID, h.LeaseMs)
 		return err
 	case *codec.KeyLimit:
 		st.applyKeyLimit(r, 0, h.LeaseMs)
@@ -371,6 +372,7 @@ func (st *State) applyGroup(h *codec.Header, r *codec.Group) {
 		st.Leases.Drop(r.ID, 0)
 		st.former.forget(r.ID, func(string) bool { return true })
 		st.Leases.DropKeyRules(r.ID)
+		st.Leases.KeepResultsFor(r.ID, protocol.DefaultKeepResultsMs, h.LeaseMs)
 		st.Sources.drop(r.ID, 0)
 		st.TaskGroups.dropGroup(r.ID)
 	}
@@ -404,6 +406,13 @@ func (st *State) applyKeyLimit(r *codec.KeyLimit, periodMs uint32, stampMs int64
 		return
 	}
 	st.Leases.ApplyKeyLimit(r, periodMs, stampMs)
+}
+
+// setKeepResults passes the time for which a group keeps results to the lease table.
+func (st *State) setKeepResults(group uint32, stampMs int64) {
+	if g, ok := st.Sessions.GroupByID(group); ok {
+		st.Leases.KeepResultsFor(group, g.Rules.KeepResultsMs, stampMs)
+	}
 }
 
 // setKeyRules passes a group's rules on ordering, per-key limits and rate to the lease table.

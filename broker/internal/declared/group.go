@@ -121,7 +121,7 @@ func (g *Group) implyBase(s *setting) {
 func (g *Group) Entries(format uint32) (entries []codec.SourceEntry) {
 	for number, o := range g.origins {
 		s := settingNumbered[number]
-		if s == nil {
+		if s == nil || s.Flag == "keep-results" && format < codec.KeepResultsFormat {
 			continue
 		}
 		add := func(kind uint8, values ...uint64) {

@@ -17,7 +17,7 @@ type setting struct {
 	isLimit bool
 	// isOrder marks the rules of order. They never lapse, because a job that has run out of order cannot be undone.
 	isOrder bool
-	// onlyGrows marks a time for which jobs are kept.
+	// onlyGrows marks a time for which jobs or results are kept.
 	onlyGrows bool
 }
 
@@ -37,6 +37,7 @@ var settings = []setting{
 	{Rule: rule("max-session-losses"), safer: higher},
 	{Rule: rule("hold"), safer: higher, onlyGrows: true},
 	{Rule: rule("dead-for"), safer: higher, onlyGrows: true},
+	{Rule: rule("keep-results"), safer: higher, onlyGrows: true},
 	{Rule: rule("move-within"), safer: higher},
 	{Rule: rule("stalled-after"), safer: higher},
 	{Rule: rule("on-stalled"), safer: func(a, b uint64) int { return cmp.Compare(b, a) }},

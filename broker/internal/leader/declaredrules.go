@@ -105,6 +105,12 @@ func (dc *declarations) applyRules(o *request.Request, id uint32, workers declar
 	if g.Rules.Assigned { // the worker's first pop reports that conflict
 		return
 	}
+	if dc.Journal.Format() < codec.KeepResultsFormat { // some node could not read the rule
+		for i := range workers.Running {
+			w := &workers.Running[i]
+			w.Stated.KeepResultsMs, w.Profile.KeepResultsMs = 0, 0
+		}
+	}
 	before := dc.rulesOf(id)
 	after := before.Decide(workers)
 	update, sources := after.Update(&before), dc.sourcesRecord(id, &after)

@@ -22,7 +22,7 @@ import (
 func (ad *admin) createGroup(name string, rules protocol.GroupRules, named, set protocol.RuleSet) error {
 	inForce := rules.Names()
 	rules = rules.WithDefaults()
-	if err := cmp.Or(protocol.CheckName("group", name), rules.Validate(), rules.CheckPeriods()); err != nil {
+	if err := cmp.Or(protocol.CheckName("group", name), ad.checkRules(&rules), rules.CheckPeriods()); err != nil {
 		return err
 	}
 	if name == sites.Group {
@@ -44,6 +44,19 @@ func (ad *admin) createGroup(name string, rules protocol.GroupRules, named, set 
 	sources.Name(named, set)
 	if rec := ad.sourcesRecord(id, &sources); rec != nil {
 		ad.Tx.Append(rec)
+	}
+	return nil
+}
+
+// checkRules refuses rules that are invalid, or that some node of the cluster could not read.
+func (ad *admin) checkRules(rules *protocol.GroupRules) error {
+	return cmp.Or(rules.Validate(), ad.checkKeepResults(rules.KeepResultsMs))
+}
+
+func (ad *admin) checkKeepResults(ms uint64) error {
+	if ms != 0 && ms != protocol.DefaultKeepResultsMs && ad.Journal.Format() < codec.KeepResultsFormat {
+		return request.Refusal(protocol.Unsupported, 0, "a group can keep results for another time than 24 hours only "+
+			"when all nodes of the cluster run version 0.13 or later: upgrade them")
 	}
 	return nil
 }
@@ -106,7 +119,11 @@ func (ad *admin) changeRules(o *request.Request, r *protocol.GroupRequest, named
 	}
 	old := g.Rules.GroupRules
 	rules := r.Rules.Merge(old)
-	if o.Refused(rules.Validate()) || o.Refused(ad.Tx.Admit(node.NewState(node.SmallRecordBytes))) {
+	need := node.NewState(node.SmallRecordBytes)
+	if rules.KeepResultsMs < old.KeepResultsMs { // this frees space, so it must work on a full disk
+		need.Disk = journal.ForDrops
+	}
+	if o.Refused(ad.checkRules(&rules)) || o.Refused(ad.Tx.Admit(need)) {
 		return
 	}
 	// An older release may have stored a misplaced period, which must not prevent other changes.

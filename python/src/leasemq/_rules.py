@@ -17,6 +17,7 @@ DURATIONS = frozenset(
         "heartbeat",
         "hold",
         "invisible",
+        "keep-results",
         "key-rate-per",
         "max-invisible",
         "max-total",

@@ -58,7 +58,7 @@ func (ws *Waits) look(w *wait, d *draft) (step, error) {
 	var out *output
 	if sub != nil {
 		out = ws.outputs.byJob[outputKey{sub.ID, w.id}]
-		if kept, ok := ws.State.Leases.ResultOf(sub.Slot, w.id, nowMs); ok {
+		if kept, ok := ws.State.Leases.ResultOf(sub.Slot, w.id, w.arrivedMs); ok {
 			d.result = &kept
 			w.locateDelivered(kept.Queue, kept.Offset)
 		} else if out != nil {

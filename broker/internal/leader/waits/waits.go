@@ -50,6 +50,7 @@ type wait struct {
 	conn       *Conn
 	args       *protocol.WaitRequest
 	id         codec.MessageID
+	arrivedMs  int64 // on the lease clock; a result that expires after this time is still returned
 	deadlineMs int64 // on the lease clock; guarded by the lock even while a worker has the wait
 
 	// The ids of the topic, the group and the subscription. Each is 0 until it is known.
@@ -158,7 +159,8 @@ func (ws *Waits) Decide(o *request.Request, r *protocol.WaitRequest, client Clie
 	}
 	w := &wait{
 		Call: o.Call, client: client, login: client.Login(), conn: conn, args: r, id: r.MessageID,
-		deadlineMs: ws.NowMs() + int64(r.AwaitMs), details: o.Features&protocol.FeatureWaitDetails != 0,
+		arrivedMs: ws.NowMs(), deadlineMs: ws.NowMs() + int64(r.AwaitMs),
+		details:    o.Features&protocol.FeatureWaitDetails != 0,
 		memoryHold: o.Features&protocol.FeatureMemoryHold != 0,
 		knowsSteps: o.Features&protocol.FeatureSteps != 0,
 		tasks:      o.Features&protocol.FeatureWaitDetails != 0 && o.Features&protocol.FeatureTasks != 0,
