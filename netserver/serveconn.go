@@ -46,7 +46,7 @@ func Start(o Options) (*Server, error) {
 // Serve takes over a connection that was accepted elsewhere, and closes it after an error. It is only for a server from
 // Start. The Handler sees client as the connection's address; that differs from c's own if another node relays it. With
 // overTLS the connection must begin with a TLS handshake. c must be a TCP or Unix socket. Serve does not wait for the
-// client.
+// client. If c stands in for another connection, its optional method EndedByFIN says how that connection has ended.
 func (s *Server) Serve(c net.Conn, client netip.AddrPort, overTLS bool) error {
 	return s.serve(c, client, overTLS, false)
 }

@@ -133,7 +133,11 @@ func (s *stream) abort() {
 func (s *stream) close() {
 	if !s.dead {
 		s.dead = true
-		_ = s.socket.raw.Control(func(fd uintptr) { s.peer.gotFIN = hasReceivedFIN(int(fd)) })
+		if c, ok := s.socket.Conn.(interface{ EndedByFIN() bool }); ok {
+			s.peer.gotFIN = c.EndedByFIN()
+		} else {
+			_ = s.socket.raw.Control(func(fd uintptr) { s.peer.gotFIN = hasReceivedFIN(int(fd)) })
+		}
 		_ = s.socket.Close()
 		s.driver.loop.closed(s.peer)
 	}

@@ -3,8 +3,11 @@ package relay
 import (
 	"context"
 	"errors"
+	"io"
+	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -38,47 +41,78 @@ func handOver(route *route, c Conn, client netip.AddrPort, overTLS, relayed bool
 		return err
 	}
 	defer own.Close()
-	if err = serve(other, client, overTLS); err == nil {
-		join(route.ctx, c, own, never)
+	gotFIN := new(atomic.Bool)
+	if err = serve(serverEnd{other, gotFIN}, client, overTLS); err == nil {
+		join(route.ctx, c, relayEnd{own, gotFIN}, never)
 	}
 	return err
 }
+
+// A socket pair has no reset, so its ends share a flag that tells FIN from any other close.
+type (
+	relayEnd struct {
+		*net.UnixConn
+		sentFIN *atomic.Bool
+	}
+	serverEnd struct {
+		*net.UnixConn
+		gotFIN *atomic.Bool
+	}
+)
+
+// CloseWrite implements Conn.
+func (e relayEnd) CloseWrite() error {
+	e.sentFIN.Store(true)
+	return e.UnixConn.CloseWrite()
+}
+
+// EndedByFIN implements the optional method of Server.Serve's connection.
+func (e serverEnd) EndedByFIN() bool { return e.gotFIN.Load() }
 
 func never() bool { return false }
 
 // join copies bytes both ways until either side or ctx ends, and then closes both connections. It also ends if isStale
 // reports true after a read from the client.
 //
-// join discards the bytes that the leader has not received by then. After a partition, the operating system would
-// otherwise deliver them at any later time.
+// The leader gets FIN only if the client has sent one, because FIN after a will can mean that the client has died. Any
+// other end is a reset, even the death of this process. The reset also discards the bytes that the leader has not
+// received. After a partition, the operating system would otherwise deliver them at any later time.
 func join(ctx context.Context, client, leader Conn, isStale func() bool) {
+	if socket, ok := leader.(interface{ SetLinger(seconds int) error }); ok {
+		_ = socket.SetLinger(0)
+	}
 	abort := func() {
-		if socket, ok := leader.(interface{ SetLinger(seconds int) error }); ok {
-			_ = socket.SetLinger(0)
-		}
 		leader.Close()
 		client.Close()
 	}
 	defer abort()
 	defer context.AfterFunc(ctx, abort)()
 	lingering := sync.OnceValue(func() *time.Timer { return time.AfterFunc(lingerTime, abort) })
-	oneWay := func(dst, src Conn, isStale func() bool) {
-		if copyBytes(dst, src, isStale) == errStale {
-			abort()
-		}
-		_ = dst.CloseWrite()
-		lingering()
-	}
 	var other sync.WaitGroup
-	other.Go(func() { oneWay(client, leader, never) })
-	oneWay(leader, client, isStale)
+	other.Go(func() {
+		_ = copyBytes(client, leader, never)
+		_ = client.CloseWrite()
+		lingering()
+	})
+	switch copyBytes(leader, client, isStale) {
+	case io.EOF:
+		_ = leader.CloseWrite()
+	case errNotWritten: // the client has yet to read why the leader has closed the connection
+	default:
+		abort()
+	}
+	lingering()
 	other.Wait()
 	lingering().Stop()
 }
 
-var errStale = errors.New("the client may have given up")
+var (
+	errStale      = errors.New("the client may have given up")
+	errNotWritten = errors.New("the other side takes no more bytes")
+)
 
-// copyBytes returns the first error. It borrows a large buffer while reads fill the buffer that it has.
+// copyBytes returns errStale, errNotWritten or the error of a read. It borrows a large buffer while reads fill the
+// buffer that it has.
 func copyBytes(dst, src Conn, isStale func() bool) error {
 	small := make([]byte, smallBytes)
 	for {
@@ -104,7 +138,9 @@ func copyOnce(dst, src Conn, buf []byte, isStale func() bool) (full bool, err er
 		if isStale() {
 			return false, errStale
 		}
-		_, err = dst.Write(buf[:n])
+		if _, err := dst.Write(buf[:n]); err != nil {
+			return false, errNotWritten
+		}
 	}
 	return n == len(buf), err
 }

@@ -45,7 +45,7 @@ type Conn interface {
 
 // Server serves clients on the leader. A *netserver.Server from netserver.Start is one.
 type Server interface {
-	// Serve takes over c, which is a TCP or Unix socket, also when it fails.
+	// Serve takes over c, which is a TCP or Unix socket, also when it fails. A Unix socket has the method EndedByFIN.
 	Serve(c net.Conn, client netip.AddrPort, overTLS bool) error
 	// ServeRelayed is like Serve, for a connection that another node relays.
 	ServeRelayed(c net.Conn, client netip.AddrPort, overTLS bool) error

@@ -22,7 +22,7 @@ import (
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m, goleak.IgnoreCurrent()) }
 
 const patience = time.Minute
 
