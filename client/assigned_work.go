@@ -50,7 +50,6 @@ func (t *turn) repeated() *turn {
 	from, d := &t.d, &x.d
 	d.ID, d.Topic, d.Queue, d.Offset, d.BornAt = from.ID, from.Topic, from.Queue, from.Offset, from.BornAt
 	d.contents = from.contents
-	d.plain.Store(from.plain.Load())
 	d.session, d.turn, d.Token, d.Attempt, d.Failures = from.session, x, from.Token, from.Attempt+1, from.Failures
 	x.ctx.values = t.ctx.values
 	return x
@@ -179,9 +178,11 @@ func (q *queueRun) handle(t *turn) {
 		outcomesOf(err, t.ctx.why(), handlerInput{deliveries: t.deliveries()}, o[:])
 		o[0].applyRetryLimit(&t.d)
 		t.ctx.endCall()
+		t.d.unpinBody()
 		q.finish(t, &o[0])
 	}()
 	t.ctx.call = t
+	t.d.pinBody()
 	err = q.r.call(&t.ctx, &t.d)
 	returned = true
 }

@@ -211,7 +211,8 @@ func (k *Consumer) Run(ctx context.Context, h Handler) error {
 }
 
 // RunBatch is like Run, but passes up to ConsumerOptions.Batch messages to each call of h. It waits for a batch to fill
-// only if ConsumerOptions.BatchWait is set. Most programs call Client.WorkBatch instead.
+// only if ConsumerOptions.BatchWait is set. A batch is also full before its compressed bodies would expand to more than
+// 64 MiB. Most programs call Client.WorkBatch instead.
 func (k *Consumer) RunBatch(ctx context.Context, h BatchHandler) error {
 	if h == nil {
 		return invalid(protocol.OpRegister, "no handler")

@@ -9,6 +9,26 @@ import (
 // messages are ordinary buffered jobs, so they are renewed, revoked and released at shutdown like prefetched ones.
 // However, they do not become stale, because a worker is ready for them.
 
+// maxBatchExpandedBytes limits what the large compressed bodies of one batch expand to. A handler keeps all of them in
+// memory until it returns, and the size of a pop says nothing about them. The largest batch can have bodies of 256 KiB.
+const maxBatchExpandedBytes = 64 << 20
+
+// nextBatch returns how many jobs at the front of the buffer the next call of the handler gets, and whether no further
+// job could join them. The caller holds r.mu.
+func (r *consumerRun) nextBatch() (n int, isFull bool) {
+	n = min(len(r.buffer), r.batch)
+	expandedBytes := 0
+	for i, j := range r.buffer[:n] {
+		if j.d.hasLargeCompressedBody() {
+			expandedBytes += j.d.expandedBodyBytes()
+		}
+		if expandedBytes > maxBatchExpandedBytes { // a single body is always smaller
+			return i, true
+		}
+	}
+	return n, n == r.batch
+}
+
 // collectLimit returns how many jobs at the front of the buffer can be collected for the free workers. It is 0 without
 // BatchWait. The caller holds r.mu.
 func (r *consumerRun) collectLimit() int {
@@ -42,7 +62,7 @@ const suspectLosses = 2
 
 // batchDue returns when the first batch in the buffer must start. The caller holds r.mu.
 func (r *consumerRun) batchDue(now time.Time) time.Time {
-	if len(r.buffer) >= r.batch {
+	if _, isFull := r.nextBatch(); isFull {
 		return now
 	}
 	// The batch of a suspect cannot fill, because its session gets nothing else. With a lower limit, a job must not wait

@@ -112,7 +112,7 @@ func (p *pace) acked(took time.Duration, isConfirmed bool) {
 func (p *pace) popped(room popRoom, deliveries []*Delivery) {
 	bytes := 0
 	for _, d := range deliveries {
-		bytes += int(d.bodyBytes)
+		bytes += int(d.storedBodyBytes)
 	}
 	if len(deliveries) > 0 {
 		p.bytes = bytes / len(deliveries)

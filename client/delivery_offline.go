@@ -106,6 +106,7 @@ func deliverOffline(payload []byte, group string, earlier []Attempt, steps offli
 	var v codec.View
 	d.err = v.Parse(payload)
 	d.contents.set(payload, &v)
+	d.pinBody() // a test may call its handler directly
 	return d
 }
 

@@ -155,6 +155,8 @@ func (d deliveryInternals) ChangeSteps(ctx context.Context, changes []stepChange
 	return d.Owner.changeSteps(ctx, changes)
 }
 
+func (d deliveryInternals) ExpandedBodyBytes() int { return d.Owner.expandedBodyBytes() }
+
 func (d deliveryInternals) ForceOutcome(err error) { d.Owner.forceOutcome(err) }
 
 func (d deliveryInternals) DiscardResult(reason string) { d.Owner.discardResult(reason) }

@@ -363,7 +363,7 @@ func (r *bulkRun) part(page []listedJob) int {
 	bytes := 0
 	for i := range page {
 		if m := page[i].Message; m != nil {
-			bytes += int(max(m.view().RawBytes, m.bodyBytes))
+			bytes += max(m.expandedBodyBytes(), int(m.storedBodyBytes))
 		}
 		if i > 0 && (i == r.maxPerRequest || page[i].Topic != page[0].Topic || bytes > maxBodyBytes) {
 			return i
@@ -439,7 +439,6 @@ func (r *bulkRun) send(ctx context.Context, letters []listedJob) (sent []listedJ
 			Tag: x.Message.Tag(), Key: x.Message.Key(), OrderKey: x.Message.OrderKey(), Properties: properties, Body: body,
 			UniqueKey: fmt.Sprintf("%s%s %d", codec.RetryKeyPrefix, x.ID, x.Token),
 		})
-		x.Message = nil // free its decompressed body
 	}
 	if len(messages) == 0 {
 		return nil, nil

@@ -22,22 +22,22 @@ type StoredMessage struct {
 	BornAt time.Time // when it was first stored, by the broker's wall clock
 
 	contents
-	err   error                  // set if the record is damaged
-	plain atomic.Pointer[[]byte] // the decompressed body, cached by Body
+	err      error                        // set if the record is damaged
+	expanded atomic.Pointer[expandedBody] // what Body has decompressed, or nil
 }
 
 // contents is the verified payload of a message, and the facts about it that every delivery needs. A codec.View would
 // be a third of a Delivery, so view makes one on demand.
 type contents struct {
 	payload             []byte
-	bodyBytes           uint32 // as stored, at the end of payload
+	storedBodyBytes     uint32 // the body lies at the end of payload
 	compression         codec.Compression
 	hasKey, hasOrderKey bool
 }
 
 // set fills c from a payload that has been parsed into v.
 func (c *contents) set(payload []byte, v *codec.View) {
-	c.payload, c.bodyBytes, c.compression = payload, uint32(len(v.Body)), v.Compression
+	c.payload, c.storedBodyBytes, c.compression = payload, uint32(len(v.Body)), v.Compression
 	c.hasKey, c.hasOrderKey = len(v.Key) > 0, len(v.OrderKey) > 0
 }
 
@@ -108,29 +108,6 @@ func (m *StoredMessage) Property(name string) (value string, ok bool) {
 		}
 	}
 	return "", false
-}
-
-// Body returns the body that the sender passed. The caller must not modify it. The first call decompresses a body that
-// is still compressed; no other is copied. Body returns the error of Err, or an error if the body cannot be
-// decompressed within the size limit.
-func (m *StoredMessage) Body() ([]byte, error) {
-	switch {
-	case m.err != nil:
-		return nil, m.err
-	case m.compression == codec.None:
-		return m.payload[len(m.payload)-int(m.bodyBytes):], nil
-	}
-	if b := m.plain.Load(); b != nil {
-		return *b, nil
-	}
-	v := m.view()
-	packed := codec.Message{Compression: v.Compression, RawBytes: v.RawBytes, Body: v.Body}
-	b, err := packed.Decompress()
-	if err != nil {
-		return nil, fmt.Errorf("leasemq: message %s: %w", m.ID, err)
-	}
-	m.plain.Store(&b)
-	return b, nil
 }
 
 // Priority returns the priority that the sender set, or PriorityNormal.

@@ -19,7 +19,7 @@ func (b *Batch) decompressSmallBodies() {
 	for _, d := range b.Deliveries {
 		size += len(d.Receipt) + len(d.Checkpoint) + len(d.payload)
 		if d.hasSmallSnappyBody() {
-			size += codec.RawBytes(d.payload) - int(d.bodyBytes)
+			size += codec.RawBytes(d.payload) - int(d.storedBodyBytes)
 		}
 	}
 	b.plain = slices.Grow(b.plain[:0], size)
@@ -55,6 +55,6 @@ func (b *Batch) keepDecompressed(c *contents) bool {
 		return false
 	}
 	c.payload, b.plain = slices.Clip(plain[len(b.plain):]), plain
-	c.compression, c.bodyBytes = codec.None, uint32(codec.RawBytes(c.payload))
+	c.compression, c.storedBodyBytes = codec.None, uint32(codec.RawBytes(c.payload))
 	return true
 }

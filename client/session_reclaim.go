@@ -85,7 +85,6 @@ func (r *Reclaimed) Delivery(former *Delivery) *Delivery {
 	d.editTerms().leaseTerms = leaseTerms{r.deadline.Add(-r.session.downtime()), r.lease, r.renewalsLeft, r.budget}
 	d.ID, d.Topic, d.Queue, d.Offset, d.BornAt = former.ID, former.Topic, former.Queue, former.Offset, former.BornAt
 	d.contents, d.err = former.contents, former.err
-	d.plain.Store(former.plain.Load())
 	d.inheritReply(former)
 	s := r.session
 	s.mu.Lock()

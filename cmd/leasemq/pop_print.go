@@ -67,13 +67,16 @@ func (p *popping) takePiped(ctx context.Context, deliveries []*client.Delivery) 
 			return at, errors.Join(ctx.Err(), p.ackUsed(ctx))
 		}
 		step := deliveries[at:min(at+p.pipe.step(), len(deliveries))]
-		at += len(step)
 		p.text.Reset()
 		added := make([]*client.Delivery, 0, len(step))
 		ends = ends[:0]
 		for _, d := range step {
 			if p.add(d) {
 				added, ends = append(added, d), append(ends, p.text.Len())
+			}
+			at++
+			if p.text.Len() >= maxStepBytes {
+				break
 			}
 		}
 		if err := p.pipe.write(p.text.Bytes(), added, ends); err != nil {
@@ -192,6 +195,8 @@ func (p *popping) endAck(ctx context.Context) error {
 const (
 	// stepShare sets the size of a step: it grows by one message for every stepShare messages used.
 	stepShare = 1000
+	// maxStepBytes ends a step early, because the bodies of one pop can expand to gigabytes.
+	maxStepBytes = 4 << 20
 	// If the reader needs longer than slowStep for a step, the next step is a single message.
 	slowStep = 10 * time.Millisecond
 	// closingTime is how long finish waits for a reader that wants no more messages to close the pipe.

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"bytes"
 	"strings"
 	"testing"
 	"time"
@@ -43,4 +44,29 @@ func TestOnlySmallBodiesAreCompressedUnlessThatIsTurnedOff(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestAReceiveIsLimitedByTheExpandedSizeOfItsBodies(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		const numBodies, bodyBytes, bodiesPerReply = 5, 3 << 19, 2
+		c := g.consumer("a")
+		producer := w.admin.Producer(client.ProducerOptions{Create: true})
+		for i := range numBodies {
+			body := bytes.Repeat([]byte{byte(i)}, bodyBytes)
+			_, err := producer.Send(w.Context(), &client.Message{Topic: testTopic, Queue: new(0), Body: body})
+			w.check(err)
+		}
+		for next := 0; next < numBodies; {
+			got := c.receive(time.Hour, time.Second)
+			if want := min(bodiesPerReply, numBodies-next); len(got) != want {
+				w.Fatalf("a reply has %d messages, want %d", len(got), want)
+			}
+			for _, m := range got {
+				if int(m.Body[0]) != next || m.Header.GetAttempt() != 1 {
+					w.Errorf("got message %d in attempt %d, want the first attempt of %d", m.Body[0], m.Header.GetAttempt(), next)
+				}
+				next++
+			}
+		}
+	})
 }

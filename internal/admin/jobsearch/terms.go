@@ -2,7 +2,7 @@ package jobsearch
 
 import (
 	"bytes"
-	"encoding/json"
+	"encoding/json/jsontext"
 	"regexp"
 	"slices"
 	"strconv"
@@ -153,35 +153,46 @@ func (t *term) matches(c *candidate) bool {
 	if t.field == "" || !containsWord(lower, t.literal) {
 		return false
 	}
-	d := json.NewDecoder(bytes.NewReader(c.body))
-	d.UseNumber()
-	var decoded any
-	return d.Decode(&decoded) == nil && t.isIn(decoded, "")
+	// The body is read as a stream, because its decoded form can be fifty times as large.
+	d := jsontext.NewDecoder(bytes.NewBuffer(c.body), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+	found, err := t.findIn(d, "")
+	return found && err == nil
 }
 
-// isIn reports whether a JSON value has the term's field with the term's value, at any depth. path ends in the names of
-// the fields that contain v, separated by dots.
-func (t *term) isIn(v any, path string) bool {
-	switch v := v.(type) {
-	case map[string]any:
-		path = path[max(len(path)-len(t.field), 0):] // the rest cannot matter, and a body can be very deep
-		for name, inner := range v {
-			if t.isIn(inner, path+"."+name) {
-				return true
+// findIn reads the next JSON value, and reports whether it has the term's field with the term's value, at any depth. path
+// ends in the names of the fields that contain the value, separated by dots.
+func (t *term) findIn(d *jsontext.Decoder, path string) (found bool, err error) {
+	token, err := d.ReadToken()
+	kind := token.Kind()
+	switch {
+	case err != nil:
+		return false, err
+	case kind == '{' || kind == '[':
+	case !isDottedSuffix(path, t.field):
+		return false, nil
+	case kind == '"':
+		return strings.EqualFold(token.String(), t.value), nil
+	default: // a number, a boolean or null
+		return trimFraction(token.String()) == t.number, nil
+	}
+	path = path[max(len(path)-len(t.field)-1, 0):] // the rest cannot matter, and a body can be very deep
+	for next := d.PeekKind(); next != '}' && next != ']'; next = d.PeekKind() {
+		inner := path
+		if kind == '{' {
+			name, err := d.ReadToken()
+			if err != nil {
+				return false, err
 			}
+			inner += "." + name.String()
 		}
-		return false
-	case []any:
-		return slices.ContainsFunc(v, func(inner any) bool { return t.isIn(inner, path) })
+		inValue, err := t.findIn(d, inner)
+		if err != nil {
+			return false, err
+		}
+		found = found || inValue
 	}
-	if !isDottedSuffix(path, t.field) {
-		return false
-	}
-	if s, ok := v.(string); ok {
-		return strings.EqualFold(s, t.value)
-	}
-	text, _ := json.Marshal(v) // a number, a boolean or null
-	return trimFraction(string(text)) == t.number
+	_, err = d.ReadToken()
+	return found, err
 }
 
 // hasKey reports whether a message has a key, an order key or a unique key. The unique key of a task's job starts with the

@@ -18,6 +18,7 @@ func TestTermsMatchTasksKeysFieldsAndWholeWords(t *testing.T) {
 		"order-17": true, "key:order-17": true, "key:17": false, "user7": true, "user": false,
 		"order_id:17": true, "order_id=17": true, "order_id:1": false, "id:17": false, "note:17": false,
 		"sku:a&b": true, "ids:9007199254740993": true, "ids:9007199254740992": false, "paid:true": true,
+		"items.sku:a&b": true, "tems.sku:a&b": false, "ds:9007199254740993": false,
 		"17": true, "7": false, "ada": true, `"ada lovelace"`: true, `"lovelace ada"`: false, "love": false,
 		"https://example.com/x": true, "ZÜRICH": true, "東京": true,
 		"task:charge order_id:17": true, "task:charge order_id:18": false, `""`: false,

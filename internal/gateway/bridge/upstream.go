@@ -103,7 +103,7 @@ func (u *Upstream) Connect(ctx context.Context) (*Connection, error) {
 	}
 	options := client.ProducerOptions{Create: u.b.Options.Create, Compression: u.b.Options.Compression}
 	producer := dialed.Producer(options)
-	// The gateway decompresses a whole pop for its reply, which large compressed bodies could make a gigabyte long.
+	// A pop of large compressed bodies does not fit into one reply, so the gateway would have to release most of it.
 	clienthook.Of(producer).CompressOnlySmallBodies()
 	c := &Connection{Client: dialed, Sender: producer, producer: producer}
 	if list := u.b.Options.Shards; list != "" {

@@ -18,6 +18,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/gateway/bridge"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -31,6 +32,9 @@ const (
 	// grpcDefaultLimit is the size of the largest message that a gRPC client accepts unless it sets another limit. The
 	// Node.js client sets none.
 	grpcDefaultLimit = 4 << 20
+	// maxReplyExpandedBytes limits the bodies of a reply with several messages. The broker limits only the stored bytes
+	// of a pop, which can expand a thousand times.
+	maxReplyExpandedBytes = grpcDefaultLimit
 )
 
 var (
@@ -164,14 +168,18 @@ func (r *receiver) popOnce(ctx context.Context, s *client.Session, rules *protoc
 		return false, err
 	}
 	r.poppedAt = time.Now()
-	var rejects []client.Change
+	var omitted []client.Change
+	expandedBytes := 0
 	for _, d := range batch.Deliveries {
-		if err := r.accept(d, rules); err != nil {
-			rejects = append(rejects, client.Change{Delivery: d, Cause: client.CauseReject, Reason: err.Error()})
+		expandedBytes += clienthook.Of(d).ExpandedBodyBytes()
+		if expandedBytes > maxReplyExpandedBytes && len(r.deliveries) > 0 {
+			omitted = append(omitted, client.Change{Delivery: d, Cause: client.CauseUnseen})
+		} else if err := r.accept(d, rules); err != nil {
+			omitted = append(omitted, client.Change{Delivery: d, Cause: client.CauseReject, Reason: err.Error()})
 		}
 	}
-	if len(rejects) > 0 {
-		s.ChangeInvisible(ctx, rejects) // if this fails, the messages are rejected when their leases have expired
+	if len(omitted) > 0 {
+		s.ChangeInvisible(ctx, omitted) // if this fails, the messages come back when their leases have expired
 		return true, nil
 	}
 	// A broker that is shutting down answers early, which must not start a busy loop.
