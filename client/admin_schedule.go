@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -39,6 +40,17 @@ type Schedule struct {
 	// cannot have a UniqueKey, a Queue or a delay. A high or low Priority needs a topic with priorities. StartWithin
 	// counts from the tick.
 	Message Message
+
+	bodyErr error
+}
+
+// BodyErr returns why Client.Schedules has left Message.Body nil: the stored body cannot be decompressed, or expands to
+// more than 4 KiB. Such a schedule is invalid until the caller sets a body. BodyErr returns nil for all other schedules.
+func (s *Schedule) BodyErr() error {
+	if s.Message.Body != nil {
+		return nil
+	}
+	return s.bodyErr
 }
 
 // PutScheduleOptions are the options of Client.PutSchedule.
@@ -64,7 +76,8 @@ type ScheduleInfo struct {
 	Skipped uint64 // ticks that SkipIfOpen skipped
 	Missed  uint64 // ticks that were not sent because a later one was already due
 
-	// Problem explains why the schedule is not sending on time. It is empty if nothing is wrong.
+	// Problem explains why the schedule is not sending on time, or else has the text of BodyErr. It is empty if nothing
+	// is wrong.
 	Problem string
 	// Paused is true between admin.PauseSchedule and admin.ResumeSchedule.
 	Paused bool
@@ -118,6 +131,8 @@ func (s *Schedule) request() (*protocol.Schedule, error) {
 	const op = protocol.OpPutSchedule
 	m := &s.Message
 	switch {
+	case s.BodyErr() != nil:
+		return nil, invalid(op, "%v", s.BodyErr())
 	case s.Every != 0 && s.Every < time.Second:
 		return nil, invalid(op, "the interval of %v is below the minimum of 1 second", s.Every)
 	case m.Queue != nil:
@@ -171,14 +186,16 @@ func (c *Client) Schedules(ctx context.Context, topic string) (list []ScheduleIn
 			return nil, err
 		}
 		for i, x := range a.Rows {
-			m, err := scheduledMessage(x.Topic, x.Message)
-			if err != nil {
+			s := Schedule{Name: x.Name, Cron: x.Cron, Zone: x.Zone, Every: time.Duration(x.EveryMs) * time.Millisecond, SkipIfOpen: x.SkipIfOpen}
+			if err := s.readMessage(x.Topic, x.Message); err != nil {
 				return nil, refused(protocol.OpListSchedules, err)
+			}
+			if x.Problem == "" && s.bodyErr != nil {
+				x.Problem = s.bodyErr.Error()
 			}
 			run := answers.EntryAt(a.Runs, i)
 			list = append(list, ScheduleInfo{
-				Schedule{x.Name, x.Cron, x.Zone, time.Duration(x.EveryMs) * time.Millisecond, x.SkipIfOpen, m},
-				tickTime(x.NextMs), tickTime(x.LastMs), x.Sent, x.Skipped, x.Missed, x.Problem, x.IsPaused(),
+				s, tickTime(x.NextMs), tickTime(x.LastMs), x.Sent, x.Skipped, x.Missed, x.Problem, x.IsPaused(),
 				jobViewOf(&protocol.WaitAnswer{State: run.State, Ending: run.Ending}).State, run.Undeclared, codec.Program(x.Message) != "",
 			})
 			r.After = x.Name
@@ -189,21 +206,20 @@ func (c *Client) Schedules(ctx context.Context, topic string) (list []ScheduleIn
 	}
 }
 
-// scheduledMessage decodes the message of a schedule.
-func scheduledMessage(topic string, payload []byte) (Message, error) {
+// readMessage sets s.Message and s.bodyErr from a stored payload.
+func (s *Schedule) readMessage(topic string, payload []byte) (err error) {
 	var v codec.View
 	if err := v.Parse(payload); err != nil {
-		return Message{}, err
+		return err
 	}
 	x := v.Message()
-	body, err := x.Decompress()
 	m := Message{
-		Topic: topic, Tag: x.Tag, Key: x.Key, OrderKey: x.OrderKey, Body: bytes.Clone(body),
+		Topic: topic, Tag: x.Tag, Key: x.Key, OrderKey: x.OrderKey,
 		StartWithin: time.Duration(codec.StartWithin(payload)) * time.Millisecond,
 		Invisible:   time.Duration(codec.Invisible(payload)) * time.Millisecond,
 	}
 	if name, ok := codec.Priority(payload); ok {
-		err = errors.Join(err, m.Priority.UnmarshalText(name))
+		err = m.Priority.UnmarshalText(name)
 	}
 	own := m.ownProperties()
 	for _, p := range propertiesOf(x.Properties) {
@@ -213,7 +229,22 @@ func scheduledMessage(topic string, payload []byte) (Message, error) {
 			m.Properties = append(m.Properties, p)
 		}
 	}
-	return m, err
+	m.Body, s.bodyErr = scheduledBody(&x)
+	s.Message = m
+	return err
+}
+
+// scheduledBody expands the body of a schedule. A list has all its bodies in memory, so it leaves out those that only
+// compression has made fit.
+func scheduledBody(x *codec.Message) ([]byte, error) {
+	if x.Compression != codec.None && x.RawBytes > protocol.MaxScheduleMessageBytes {
+		return nil, fmt.Errorf("its body is not shown, because it expands to %d bytes; the limit is 4 KiB", x.RawBytes)
+	}
+	body, err := x.Decompress()
+	if err != nil {
+		return nil, fmt.Errorf("its body cannot be read: %w", err)
+	}
+	return bytes.Clone(body), nil
 }
 
 func tickTime(ms uint64) time.Time {

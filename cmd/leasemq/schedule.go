@@ -252,7 +252,9 @@ func newScheduleRow(s *client.ScheduleInfo) scheduleRow {
 	for _, p := range m.Properties {
 		r.AddProperty(p)
 	}
-	r.SetBody(m.Body)
+	if s.BodyErr() == nil {
+		r.SetBody(m.Body)
+	}
 	return r
 }
 

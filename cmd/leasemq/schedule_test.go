@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/json"
+	"errors"
 	"reflect"
 	"regexp"
 	"strings"
@@ -9,6 +10,9 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 func TestScheduleCommands(t *testing.T) {
@@ -268,5 +272,44 @@ schedules:
 		s.ok("group show g", "max rate 7 per 12h")
 		s.says("", "group update g --max-rate 7/h --rate-per 1m", exitUsage, "different periods")
 		s.says("", "group update g --rate-per 1m --max-rate 7/h", exitUsage, "different periods")
+	})
+}
+
+func TestAScheduleWithABadBodyHidesNothingElse(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		c := dial(t, b)
+		at(t, b, "", "schedule", "put", "good", "--topic", "t", "--every", "1h", "text")
+		truncated, huge := codec.Message{Body: make([]byte, 1000)}, codec.Message{Body: make([]byte, 1<<20)}
+		noError(t, truncated.Compress(codec.S2))
+		noError(t, huge.Compress(codec.Zstd))
+		truncated.Body = truncated.Body[:len(truncated.Body)-1]
+		for name, m := range map[string]codec.Message{"truncated": truncated, "huge": huge} {
+			payload, err := m.Append(nil)
+			noError(t, err)
+			request := protocol.Schedule{Name: name, Topic: "t", EveryMs: 3_600_000, Message: payload}
+			noError(t, clienthook.Of(c).Call(within(t), protocol.OpPutSchedule, nil, &request, new(protocol.PutScheduleAnswer)))
+		}
+
+		r := at(t, b, "", "schedule", "list", "-o", "json")
+		if strings.Count(r.stdout, `"name"`) != 3 || strings.Count(r.stdout, `"body"`) != 1 ||
+			!strings.Contains(r.stderr, "schedule truncated: its body") || !strings.Contains(r.stderr, "schedule huge: its body") {
+			t.Errorf("schedule list: %+v", r)
+		}
+		r = at(t, b, "", "export")
+		if !strings.Contains(r.stdout, "  good:") || strings.Contains(r.stdout, "  truncated:") ||
+			!strings.Contains(r.stderr, "schedule truncated is left out") {
+			t.Errorf("export: %+v", r)
+		}
+		list, err := c.Schedules(within(t), "")
+		noError(t, err)
+		if _, err := c.PutSchedule(within(t), list[2].Schedule, client.PutScheduleOptions{}); !errors.Is(err, client.ErrInvalid) {
+			t.Errorf("putting the listed schedule back, without its body, returned %v", err)
+		}
+
+		at(t, b, "schedules: {truncated: {topic: t, every: 1h}, huge: {topic: t, every: 1h, body: small}}", "apply", "-")
+		if r := at(t, b, "", "schedule", "list"); strings.Contains(r.stderr, "its body") {
+			t.Errorf("apply has left a bad body: %s", r.stderr)
+		}
 	})
 }

@@ -124,11 +124,15 @@ func scheduleFields(s client.Schedule) []field {
 	if !utf8.ValidString(body) {
 		body, binary = "", base64.StdEncoding.EncodeToString(m.Body)
 	}
+	quotedBody := quote(body)
+	if s.BodyErr() != nil { // it differs from every body of a file, even from an empty one
+		quotedBody = "(unreadable)"
+	}
 	return []field{
 		{"topic", quote(m.Topic)}, {"cron", quote(s.Cron)}, {"zone", quote(zone)}, {"every", duration(s.Every)},
 		{"skip-if-open", skip}, {"tag", quote(m.Tag)}, {"key", quote(m.Key)}, {"order-key", quote(m.OrderKey)},
 		{"start-within", duration(m.StartWithin)}, {"invisible", duration(m.Invisible)}, {"priority", priority},
-		{"properties", properties}, {"body", quote(body)}, {"body-base64", quote(binary)},
+		{"properties", properties}, {"body", quotedBody}, {"body-base64", quote(binary)},
 	}
 }
 
@@ -209,6 +213,10 @@ func (e *exporter) writeSchedules(ctx context.Context) error {
 		e.line(0, "schedules:")
 	}
 	for _, s := range list {
+		if err := s.BodyErr(); err != nil {
+			e.warn(1, "schedule %s is left out: %v", s.Name, err)
+			continue
+		}
 		if !fitsYAML(&s.Message) {
 			e.warn(1, "schedule %s is left out, because its tag, keys or properties are not text, or a property is "+
 				"repeated", s.Name)
