@@ -157,6 +157,8 @@ func (d deliveryInternals) ChangeSteps(ctx context.Context, changes []stepChange
 
 func (d deliveryInternals) ExpandedBodyBytes() int { return d.Owner.expandedBodyBytes() }
 
+func (d deliveryInternals) UnpinBody() { d.Owner.unpinBody() }
+
 func (d deliveryInternals) ForceOutcome(err error) { d.Owner.forceOutcome(err) }
 
 func (d deliveryInternals) DiscardResult(reason string) { d.Owner.discardResult(reason) }

@@ -1,7 +1,6 @@
 package work
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -9,8 +8,10 @@ import (
 	"regexp"
 	"sync"
 	"sync/atomic"
+	"unicode/utf8"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/text/plaintext"
 	"github.com/leasemq/leasemq/internal/work/attempt"
 )
@@ -27,6 +28,7 @@ type child struct {
 	ready         chan *readiness // receives the ready line
 	queued        chan struct{}   // signals that the outbox has lines
 	stopped       chan struct{}   // closed after the stop line is queued
+	checkingBody  chan struct{}   // full while a handler checks a large body
 
 	retiring   chan struct{} // closed when the process is to get no more jobs
 	retireOnce sync.Once
@@ -35,17 +37,16 @@ type child struct {
 	isReady       bool        // used only by the reading goroutine
 	stoppedForJob atomic.Bool // the process was terminated to stop one of its jobs
 
-	mu        sync.Mutex
-	jobs      map[uint64]*job // those without an outcome
-	lastJob   uint64
-	outbox    []byte
-	replies   int   // checkpoints and step requests since the outbox was last emptied
-	sentBytes int64 // of all lines that were ever put into the outbox
-	worked    bool  // the process has reported an outcome
+	mu      sync.Mutex
+	jobs    map[uint64]*job // those without an outcome
+	lastJob uint64
+	outbox  outbox
+	replies int  // checkpoints and step requests since the outbox was last emptied
+	worked  bool // the process has reported an outcome
 
 	// gone is closed when the process has exited and all of its reports are handled. The fields below are final by then.
 	gone        chan struct{}
-	readBytes   int64 // how much of sentBytes the process has read
+	readBytes   int64 // how much of its input the process has read
 	severalJobs bool  // more than one job can have caused its exit
 	end         error // why it exited
 }
@@ -53,17 +54,20 @@ type child struct {
 // job is a message that a child works on.
 type job struct {
 	lease   *lease
-	offset  int64        // of its line in the stream to the process
+	offset  int64        // of its line in the stream to the process; it is final when the child is gone
 	reports chan *report // checkpoints, and then the outcome
 	stack   *report      // the last stack line; it is final when the child is gone
 	// batchContinues says that the job was cancelled, but shares a call with jobs that were not.
 	batchContinues atomic.Bool
 }
 
+// notWritten is the offset of a job whose line is still in the outbox.
+const notWritten = math.MaxInt64
+
 func newChild(r *runner, p *process, stopConsumers func()) *child {
 	c := &child{
 		process: p, runner: r, stopConsumers: stopConsumers, jobs: map[uint64]*job{},
-		ready: make(chan *readiness, 1), queued: make(chan struct{}, 1),
+		ready: make(chan *readiness, 1), queued: make(chan struct{}, 1), checkingBody: make(chan struct{}, 1),
 		stopped: make(chan struct{}), gone: make(chan struct{}),
 		retiring: make(chan struct{}), memory: memoryGauge{group: p.pid()},
 	}
@@ -113,13 +117,11 @@ func (c *child) send(l any) {
 	line := encodeLine(l)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.queue(line)
+	c.outbox.text = append(c.outbox.text, line...)
+	c.wakeWriter()
 }
 
-// queue adds a line to the outbox. The caller holds c.mu.
-func (c *child) queue(line []byte) {
-	c.sentBytes += int64(len(line))
-	c.outbox = append(c.outbox, line...)
+func (c *child) wakeWriter() {
 	select {
 	case c.queued <- struct{}{}:
 	default:
@@ -130,27 +132,22 @@ func (c *child) queue(line []byte) {
 // the offset of the last line among them.
 func (c *child) writeOutbox(t transport) (written, lastLine int64) {
 	defer t.closeInput()
-	var lines []byte
+	var lines outbox
+	out := lineCounter{to: t}
 	for last := false; !last; {
 		select {
 		case <-c.queued:
 		case <-c.stopped:
 			last = true
 		case <-c.exited:
-			return written, lastLine
-		}
-		if cap(lines) > maxPipeBytes {
-			lines = nil
+			return out.written, out.lastLine
 		}
 		c.mu.Lock()
-		lines, c.outbox, c.replies = c.outbox, lines[:0], 0
+		lines, c.outbox, c.replies = c.outbox, lines, 0
 		c.mu.Unlock()
-		if n, _ := t.Write(lines); n > 0 { // fails only if the process has stopped reading for good
-			lastLine = written + int64(bytes.LastIndexByte(lines[:n-1], '\n')+1)
-			written += int64(n)
-		}
+		lines.writeTo(&out) // fails only if the process has stopped reading for good
 	}
-	return written, lastLine
+	return out.written, out.lastLine
 }
 
 // maxUnreadReplies limits the outbox of a process that writes checkpoints and does not read its input.
@@ -238,10 +235,28 @@ func (c *child) becomeReady(line *report) error {
 	return err
 }
 
+// readBody returns the body of d in one of its two results. It checks one large body at a time and keeps none, so the
+// memory does not grow with the concurrency of the process.
+func (c *child) readBody(ctx context.Context, d *client.Delivery) (small []byte, large *largeBody, err error) {
+	if clienthook.Of(d).ExpandedBodyBytes() <= bodyPartBytes {
+		small, err = d.Body()
+		return small, nil, err
+	}
+	select {
+	case c.checkingBody <- struct{}{}:
+		defer func() { <-c.checkingBody }()
+	case <-ctx.Done():
+		return nil, nil, context.Cause(ctx)
+	}
+	clienthook.Of(d).UnpinBody()
+	body, err := d.Body()
+	return nil, &largeBody{read: d.Body, isText: utf8.Valid(body)}, err
+}
+
 // handle is the handler of the process's consumers.
 func (c *child) handle(ctx context.Context, l *lease) error {
 	d := l.Delivery
-	body, err := d.Body()
+	smallBody, large, err := c.readBody(ctx, d)
 	if err != nil {
 		return err
 	}
@@ -256,7 +271,7 @@ func (c *child) handle(ctx context.Context, l *lease) error {
 		}
 	}
 	defer c.leases.add(l)()
-	fields := newJobLine(number, d, body)
+	fields := newJobLine(number, d, smallBody)
 	if l.steps != nil {
 		fields.NextIsNew, fields.StepRecovery, fields.SavesHandled = l.steps.attempt.NextIsNew(), true, true
 		_, fields.AtGroupLimit = l.steps.attempt.Tries()
@@ -267,9 +282,10 @@ func (c *child) handle(ctx context.Context, l *lease) error {
 	if c.worked && len(c.jobs) == 0 && !isClosed(c.exited) {
 		c.stderr.reset() // otherwise a silent crash would be explained with the error of an earlier job
 	}
-	j := &job{lease: l, offset: c.sentBytes, reports: make(chan *report, 4)}
+	j := &job{lease: l, offset: notWritten, reports: make(chan *report, 4)}
 	c.jobs[number] = j
-	c.queue(line)
+	c.outbox.addJob(line, large, &j.offset)
+	c.wakeWriter()
 	c.mu.Unlock()
 
 	finished := make(chan struct{})
