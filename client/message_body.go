@@ -16,9 +16,9 @@ import (
 // Body returns the body that the sender passed. The caller must not modify it. Body returns the error of Err, or an
 // error if the body cannot be decompressed within the size limit.
 //
-// Body copies nothing, except to decompress. Later calls return the same slice until the handler that has the message
-// returns, and for as long as the program uses that slice. After that, a decompressed body of over 4 KiB is garbage,
-// and the next call decompresses it again.
+// Body copies nothing, except to decompress. A handler gets the same slice from each call. Outside a handler, a message
+// does not keep a decompressed body of over 4 KiB in memory: Body returns the same slice while the program still uses
+// it, and otherwise may decompress the body again.
 func (m *StoredMessage) Body() ([]byte, error) {
 	switch {
 	case m.err != nil:
@@ -38,8 +38,11 @@ func (m *StoredMessage) Body() ([]byte, error) {
 			return nil, fmt.Errorf("leasemq: message %s: %w", m.ID, err)
 		}
 		body = slices.Clip(body)
-		isStrong := known == pinnedBeforeUse || !m.hasLargeCompressedBody()
-		if m.expanded.CompareAndSwap(known, referTo(body, isStrong)) {
+		reference := &expandedBody{strong: body}
+		if known != pinnedBeforeUse && m.hasLargeCompressedBody() {
+			*reference = expandedBody{firstByte: weak.Make(&body[0])}
+		}
+		if m.expanded.CompareAndSwap(known, reference) {
 			return body, nil
 		}
 	}
@@ -64,13 +67,10 @@ func (m *StoredMessage) pinBody() {
 	}
 }
 
-// unpinBody lets the result of Body become garbage, once the program no longer uses it.
+// unpinBody makes m forget the result of Body. A weak reference to it would slow down every job with such a body.
 func (m *StoredMessage) unpinBody() {
-	if !m.hasLargeCompressedBody() || m.expanded.CompareAndSwap(pinnedBeforeUse, nil) {
-		return
-	}
-	if known := m.expanded.Load(); known != nil && known.strong != nil {
-		m.expanded.Store(referTo(known.strong, false))
+	if m.hasLargeCompressedBody() {
+		m.expanded.Store(nil)
 	}
 }
 
@@ -82,14 +82,6 @@ type expandedBody struct {
 
 // pinnedBeforeUse marks a message whose handler has not called Body yet.
 var pinnedBeforeUse = new(expandedBody)
-
-// referTo returns a reference to body, which must not be empty unless isStrong is set.
-func referTo(body []byte, isStrong bool) *expandedBody {
-	if isStrong {
-		return &expandedBody{strong: body}
-	}
-	return &expandedBody{firstByte: weak.Make(&body[0])}
-}
 
 // bytes returns the body, which has the given length, or nil if e is nil or the body has been collected.
 func (e *expandedBody) bytes(length int) []byte {
