@@ -144,7 +144,13 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 	case codec.TypeFormat, codec.TypeScheduleControl, codec.TypeTracedAttempts, codec.TypeTracedHistory, codec.TypeResult,
 		codec.TypeAnswered:
 		return 9
-	case codec.TypeTimedResult, codec.TypeResultCopy:
+	case codec.TypeTimedResult:
+		var r codec.TimedResult
+		if decode(&r); len(r.Origin) > 0 {
+			return 16
+		}
+		return 10
+	case codec.TypeResultCopy: // it has an origin only if the original has one
 		return 10
 	case codec.TypeStep:
 		var r codec.Step

@@ -21,6 +21,7 @@ type reply struct {
 	mu       sync.Mutex // taken after Session.mu
 	kind     protocol.ResultKind
 	result   []byte // the data, or why it was discarded; replaced, but never changed
+	origin   []byte // the encoded protocol.Origin of the result, or nil
 	output   []byte // only grows
 	produced int    // the length of output, plus the bytes that Emit has refused
 	forced   error  // see Delivery.forceOutcome
@@ -55,7 +56,7 @@ func (d *Delivery) SetResult(data []byte) error {
 		d.logger().Warn("a job is acked if it succeeds, but its result is discarded", "topic", d.Topic, "message", d.ID, "error", reason)
 		return nil
 	}
-	d.ensureReply().setResult(protocol.ResultStored, slices.Clone(data))
+	d.ensureReply().setResult(protocol.ResultStored, slices.Clone(data), d.origin())
 	return nil
 }
 
@@ -63,13 +64,27 @@ func (d *Delivery) SetResult(data []byte) error {
 // If the message is acked, waiters get ErrResultLost with the first 255 bytes of reason. It replaces the
 // result of an earlier SetResult.
 func (d *Delivery) discardResult(reason string) {
-	d.ensureReply().setResult(protocol.ResultLost, []byte(reasonText(reason)))
+	d.ensureReply().setResult(protocol.ResultLost, []byte(reasonText(reason)), d.origin())
 }
 
-func (r *reply) setResult(kind protocol.ResultKind, data []byte) {
+// origin returns what a result of d remembers of its message, or nil if that cannot be read.
+func (d *Delivery) origin() []byte {
+	if d.session == nil { // a handler's unit test has built the Delivery
+		return nil
+	}
+	body, err := d.Body()
+	if err != nil {
+		return nil
+	}
+	o := protocol.Origin{BodyHash: protocol.HashOfBody(body), Tag: d.Tag()}
+	o.Token, _ = d.Property(protocol.TokenProperty)
+	return o.Encode()
+}
+
+func (r *reply) setResult(kind protocol.ResultKind, data, origin []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.kind, r.result = kind, data
+	r.kind, r.result, r.origin = kind, data, origin
 }
 
 // isEmpty reports whether r, which may be nil, has neither a result nor output.
@@ -100,19 +115,27 @@ func (d *Delivery) logger() *slog.Logger {
 	return slog.Default()
 }
 
+// finishEntry is an entry of a FINISH with its origin.
+type finishEntry struct {
+	protocol.FinishEntry
+	origin []byte
+}
+
+func (x *finishEntry) dataBytes() int { return len(x.Result) + len(x.origin) }
+
 // finishEntries returns the entries of a FINISH that replaces the ACK of leases with the given entries, or nil if no
 // lease has a result or output.
-func finishEntries(entries []protocol.AckEntry, leases []*Delivery) []protocol.FinishEntry {
+func finishEntries(entries []protocol.AckEntry, leases []*Delivery) []finishEntry {
 	if !slices.ContainsFunc(leases, func(d *Delivery) bool { return !d.reply.Load().isEmpty() }) {
 		return nil
 	}
-	list := make([]protocol.FinishEntry, len(entries))
+	list := make([]finishEntry, len(entries))
 	for i := range list {
 		x := &list[i]
 		x.Receipt, x.Duplicate = entries[i].Receipt, entries[i].Duplicate
 		if r := leases[i].reply.Load(); r != nil {
 			r.mu.Lock()
-			x.ResultKind, x.Result, x.OutputBytes = r.kind, r.result, uint32(r.produced)
+			x.ResultKind, x.Result, x.OutputBytes, x.origin = r.kind, r.result, uint32(r.produced), r.origin
 			r.mu.Unlock()
 		}
 	}
@@ -127,18 +150,23 @@ func (p *PendingAck) beginWithReplies(s *Session, entries []protocol.AckEntry, l
 		return
 	}
 	p.session = s
-	list, p.refused = splitRefused(list, func(x *protocol.FinishEntry) error { return checkReceipt(protocol.OpAck, x.Receipt) })
+	list, p.refused = splitRefused(list, func(x *finishEntry) error { return checkReceipt(protocol.OpAck, x.Receipt) })
 	p.run = settleRun{session: s, op: protocol.OpFinish, results: make([]SettleResult, len(list))}
 	p.run.sharesWrite = p.sharesWrite
 	p.run.partEnd = func(from int) (to int) {
-		room := min(protocol.MaxBatchDataBytes, lim.body) - len(list[from].Result)
-		for to = from + 1; to < len(list) && len(list[to].Result) <= room; to++ {
-			room -= len(list[to].Result)
+		room := min(protocol.MaxBatchDataBytes, lim.body) - list[from].dataBytes()
+		for to = from + 1; to < len(list) && list[to].dataBytes() <= room; to++ {
+			room -= list[to].dataBytes()
 		}
 		return to
 	}
+	plain, origins := make([]protocol.FinishEntry, len(list)), make([][]byte, len(list))
+	for i := range list {
+		plain[i], origins[i] = list[i].FinishEntry, list[i].origin
+	}
+	p.run.version3Bytes = func(from, to int) int { return protocol.OriginsBytes(origins[from:to]) }
 	p.run.begin(func(dst []byte, from, to int) []byte {
-		request := protocol.FinishRequest{Session: s.id, Entries: list[from:to]}
+		request := protocol.FinishRequest{Session: s.id, Entries: plain[from:to], Origins: origins[from:to]}
 		return request.Append(dst)
 	})
 }

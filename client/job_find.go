@@ -253,6 +253,10 @@ const (
 
 const uncheckedReason = "retention has deleted the job's message, so the job may belong to another task"
 
+func otherTag(tag string) error {
+	return fmt.Errorf("%w: there is no such job with the tag %q", ErrMessageNotFound, tag)
+}
+
 // checkTag returns ErrMessageNotFound if the message of a job lacks the tag that job asks for.
 func (c *Client) checkTag(ctx context.Context, job JobRef) (tagCheck, error) {
 	if job.Tag == "" {
@@ -267,7 +271,7 @@ func (c *Client) checkTag(ctx context.Context, job JobRef) (tagCheck, error) {
 		case errors.Is(err, ErrMessageNotFound):
 			return tagNoMessage, nil
 		case err == nil && found == tagDiffers:
-			return found, fmt.Errorf("%w: there is no such job with the tag %q", ErrMessageNotFound, job.Tag)
+			return found, otherTag(job.Tag)
 		default:
 			return found, err
 		}
@@ -321,9 +325,17 @@ func (c *Client) readTag(ctx context.Context, job JobRef) (tagCheck, error) {
 	return tagMatches, nil
 }
 
-// withhold removes what a handler has produced from the answer about a job whose tag could not be checked.
-func (t tagCheck) withhold(a *protocol.WaitAnswer, wantsOutput bool) error {
+// withhold removes what a handler has produced from the answer about a job whose message could not be checked for a tag,
+// unless the origin of its result has that tag.
+func (t tagCheck) withhold(a *protocol.WaitAnswer, tag string, wantsOutput bool) error {
 	if t == tagMatches {
+		return nil
+	}
+	if origin, ok := protocol.ParseOrigin(a.Origin); ok {
+		if origin.Tag != tag {
+			return otherTag(tag)
+		}
+		a.OutputIncomplete = wantsOutput // the request did not ask for it
 		return nil
 	}
 	if a.State == protocol.JobEnded && a.Ending == protocol.EndingDead { // its error and its traceback are such products

@@ -32,8 +32,9 @@ type JobRef struct {
 	// Tag, if set, is the tag that the message must have, such as the name of a task. Set it for an id that comes from
 	// an untrusted source. The check costs two requests, and a message with another tag is ErrMessageNotFound.
 	//
-	// A message that retention has deleted cannot be checked. The job's state is then reported, but its result counts
-	// as lost, and its output as incomplete. CancelJob also skips the check if the user may not look at Topic.
+	// A result remembers its tag, so it is checked even after its message has been deleted. The job's output then
+	// counts as incomplete. A result that a worker before 0.13 has stored lacks the tag, and then counts as lost.
+	// CancelJob skips the check if the user may not look at Topic.
 	Tag string
 
 	// OutboxKey is like UniqueKey, for a job that an outbox may not have sent yet. Wait and Follow look for the job for up
@@ -214,7 +215,7 @@ func (c *Client) FollowFrom(ctx context.Context, job JobRef, from OutputPosition
 		}
 		a, err := c.askAboutJob(ctx, r)
 		if err == nil {
-			err = tag.withhold(a, onChunk != nil)
+			err = tag.withhold(a, job.Tag, onChunk != nil)
 		}
 		if err != nil {
 			return JobEnd{}, err
@@ -260,7 +261,7 @@ func (c *Client) pollJob(ctx context.Context, job JobRef, await time.Duration) (
 		}
 		a, err := c.askUntil(ctx, r, deadline)
 		if err == nil {
-			err = tag.withhold(a, false)
+			err = tag.withhold(a, job.Tag, false)
 		}
 		if err != nil {
 			return JobView{}, err
@@ -301,7 +302,7 @@ func (c *Client) InspectJob(ctx context.Context, job JobRef) (JobView, error) {
 	}
 	a, err := c.askAboutJob(ctx, r)
 	if err == nil {
-		err = tag.withhold(a, true)
+		err = tag.withhold(a, job.Tag, true)
 	}
 	if err != nil {
 		return JobView{}, err

@@ -175,7 +175,10 @@ func (c *Client) Register(ctx context.Context, group string, o RegisterOptions) 
 	answer := new(protocol.RegisterAnswer)
 	x := c.link.newCall(protocol.OpRegister, flags, 1<<10)
 	x.frame.b = request.Append(x.frame.b)
-	x.answer, x.isProvisional = answer, o.provisional
+	x.answer = answer
+	if o.provisional {
+		x.version3Bytes = 1
+	}
 	if !o.Shared { // other processes may be using the session
 		x.orphan = func(*call) { c.unregister(answer.Session, nil) }
 	}

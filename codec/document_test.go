@@ -166,6 +166,9 @@ func layoutLines(t reflect.Type) (lines []string) {
 				if f.Type == reflect.TypeFor[Blob]() {
 					kind, name = "list ", name+": u8"
 				}
+				if f.Name == "Origin" { // it is absent if it is empty
+					kind = "short? "
+				}
 				lines = append(lines, kind+name)
 			case reflect.Struct:
 				lines = append(lines, fmt.Sprintf("list %s: %s", name, strings.Join(layoutLines(f.Type.Elem()), ", ")))

@@ -244,6 +244,7 @@ func vectors() []vector {
 		}),
 		stateVector("TIMED_RESULT", &timedResult),
 		stateVector("RESULT_COPY", &ResultCopy{From: 0x0a0b0c0d0e0f0102, EndedMs: 0x1a1b1c1d1e1f1112, TimedResult: timedResult}),
+		stateVector("TIMED_RESULT with an origin", &TimedResult{Result: timedResult.Result, Origin: []byte("origin")}),
 		stateVector("RESULT", &Result{
 			Sub: 0x01020304, Session: 0x1112131415161718, Queue: 0x2122, Lost: true, Kind: ResultStored, Offset: 0x3132333435363738,
 			Token: 0x4142434445464748, ID: NewMessageID(0x51525354, 0x6162636465666768), OutputBytes: 0x71727374, Data: Blob("42"),

@@ -8,7 +8,7 @@ const TypeResult Type = 110
 // RowResults is a ResultsRow of the preceding subscription. It needs format version 9.
 const RowResults RowKind = 110
 
-// KeepResultsFormat is the first format in which a group can have its own time for results.
+// KeepResultsFormat is the first format in which a group can have its own time for results, and a result its origin.
 const KeepResultsFormat = 16
 
 // ResultKind says what the data of a Result is. The numbers are part of the on-disk format.
@@ -56,12 +56,16 @@ func (r *Result) Append(dst []byte) []byte {
 // Decode reads a payload, into which Data then points. It returns ErrFields if the payload is malformed.
 func (r *Result) Decode(b []byte) error {
 	f := fields{b: b}
+	r.read(&f)
+	return f.end()
+}
+
+func (r *Result) read(f *fields) {
 	r.Sub, r.Session, r.Queue, r.Lost, r.Kind = f.u32(), f.u64(), f.u16(), f.bool(), ResultKind(f.u8())
 	r.Offset, r.Token = f.u64(), f.u64()
 	copy(r.ID[:], f.take(len(r.ID)))
 	r.OutputBytes = f.u32()
 	r.Data = f.take(f.count(1))
-	return f.end()
 }
 
 // These records need format version 10.
@@ -75,6 +79,8 @@ type TimedResult struct {
 	RanMs    uint32 // the duration of the attempt; 0 if it is unknown
 	Consumer []byte // the consumer id of the holder; at most 255 bytes
 	Result
+	// Origin is what the worker has said about the message, in at most 255 bytes. It is not encoded if it is empty.
+	Origin []byte
 }
 
 // Type returns TypeTimedResult.
@@ -82,14 +88,25 @@ func (*TimedResult) Type() Type { return TypeTimedResult }
 
 // Append appends the payload to dst.
 func (r *TimedResult) Append(dst []byte) []byte {
-	return r.Result.Append(appendShort(le.AppendUint32(dst, r.RanMs), r.Consumer))
+	dst = r.Result.Append(appendShort(le.AppendUint32(dst, r.RanMs), r.Consumer))
+	if len(r.Origin) > 0 {
+		dst = appendShort(dst, r.Origin)
+	}
+	return dst
 }
 
 // Decode reads a payload, into which Consumer and Data then point. It returns ErrFields if the payload is malformed.
 func (r *TimedResult) Decode(b []byte) error {
 	f := fields{b: b}
 	r.RanMs, r.Consumer = f.u32(), f.short()
-	return cmp.Or(r.Result.Decode(f.take(len(f.b))), f.end())
+	r.read(&f)
+	r.Origin = nil
+	if len(f.b) > 0 {
+		if r.Origin = f.short(); len(r.Origin) == 0 {
+			return ErrFields
+		}
+	}
+	return f.end()
 }
 
 // ResultCopy is the payload of a RESULT_COPY record. It acks nothing, and takes effect only if the message's result is
@@ -101,7 +118,7 @@ type ResultCopy struct {
 }
 
 // MaxResultCopyFieldBytes is an upper bound of the length of the payload of any record with a result, without its data.
-const MaxResultCopyFieldBytes = 8 + 8 + 4 + 1 + 255 + ResultFieldBytes
+const MaxResultCopyFieldBytes = 8 + 8 + 4 + 1 + 255 + ResultFieldBytes + 1 + 255
 
 // Type returns TypeResultCopy.
 func (*ResultCopy) Type() Type { return TypeResultCopy }

@@ -932,6 +932,13 @@ func (m *FinishRequest) Append(dst []byte) []byte {
 		dst = appendShort(dst, x.Receipt)
 		dst = appendLong(dst, x.Result)
 	}
+	if len(m.Origins) == 0 {
+		return dst
+	}
+	dst = appendCount(dst, len(m.Origins))
+	for i := range m.Origins {
+		dst = appendShort(dst, m.Origins[i])
+	}
 	return dst
 }
 
@@ -948,6 +955,19 @@ func (m *FinishRequest) Decode(b []byte) error {
 		x.OutputBytes = r.u32("output_bytes")
 		x.Receipt = r.short("receipt")
 		x.Result = r.long("result")
+	}
+	r.list = ""
+	if len(r.b) == 0 {
+		m.Origins = m.Origins[:0]
+	} else {
+		m.Origins = resize(m.Origins, r.count("origins", 1, MaxAckEntries))
+		for i := range m.Origins {
+			r.entry("origins", i)
+			m.Origins[i] = r.short("origins")
+		}
+		if len(m.Origins) == 0 {
+			r.fail(Invalid, "origins", 0, "is present but empty")
+		}
 	}
 	return r.done()
 }

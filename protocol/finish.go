@@ -22,10 +22,12 @@ const (
 // FinishRequest is an ACK whose entries can carry results. The answer is an AckAnswer. An entry with the status OK and
 // ReasonResultLost was acked, but the broker has discarded its result.
 //
-//wire:layout "FINISH request" Session Entries:max=MaxAckEntries
+//wire:layout "FINISH request" Session Entries:max=MaxAckEntries Origins:max=MaxAckEntries,optional
 type FinishRequest struct {
 	Session uint64
 	Entries []FinishEntry // 1 to MaxAckEntries
+	// Origins is empty, or has an encoded Origin for each entry, which may be empty. It needs version 3 of the protocol.
+	Origins [][]byte
 }
 
 // FinishEntry acks one message.
@@ -44,6 +46,9 @@ type FinishEntry struct {
 // Validate checks the size of the batch and the kinds of its results. It accepts a result above MaxResultBytes, which
 // the broker discards, so that the message is still acked.
 func (m *FinishRequest) Validate() error {
+	if len(m.Origins) > 0 && len(m.Origins) != len(m.Entries) {
+		return invalid(0, "there are %d origins for %d entries", len(m.Origins), len(m.Entries))
+	}
 	total := 0
 	for i := range m.Entries {
 		switch x := &m.Entries[i]; {

@@ -57,7 +57,7 @@ func randomise(rng *rand.Rand, v reflect.Value, name string) {
 	if b, ok := v.Addr().Interface().(*[]byte); ok {
 		limit := 300
 		switch name {
-		case "Receipt", "Receipts", "UniqueKey", "Salt", "StoredKey", "ServerKey":
+		case "Receipt", "Receipts", "UniqueKey", "Salt", "StoredKey", "ServerKey", "Origin", "Origins":
 			limit = MaxFieldBytes
 		case "Checkpoint", "Data":
 			limit = MaxCheckpointBytes

@@ -100,6 +100,9 @@ func words(name string) string {
 }
 
 func describe(b *strings.Builder, name string, v reflect.Value) {
+	if (name == "origin" || name == "origins") && v.Len() == 0 { // the body ends before the field
+		return
+	}
 	if bytes, ok := v.Interface().([]byte); ok {
 		fmt.Fprintf(b, "# %s = bytes 0x%x\n", name, bytes)
 		return
@@ -631,6 +634,10 @@ func vectors() []vector {
 			State: JobReady, MessageID: [16]byte{5, 8: 0x40}, Topic: "prompts", Group: "inference",
 			HoldupCause: "rate", HoldupText: "the group {group} is at its rate",
 		}).of("HOLDUP_REASONS"),
+		answer("WAIT", OpWait, &WaitAnswer{
+			State: JobEnded, Ending: EndingDone, ResultKind: ResultStored, MessageID: [16]byte{5, 8: 0x40}, Topic: "prompts",
+			Group: "inference", Result: []byte("hello world"), EndedMs: 1_766_570_000_000, Origin: origin,
+		}).of("details with an origin"),
 		request("STEP", OpStep, &StepRequest{Session: session, Receipt: make([]byte, ReceiptBytes), Entries: []StepEntry{
 			{Op: SaveValue, Ms: 12, Name: "reserve", Data: []byte(`{"hold":7}`)}, {Op: AwaitSignal, Ms: 60_000, Name: "approved"},
 		}}),
@@ -659,6 +666,9 @@ func vectors() []vector {
 		request("FINISH", OpFinish, &FinishRequest{Session: session, Entries: []FinishEntry{
 			{ResultKind: ResultStored, OutputBytes: 11, Receipt: receipt, Result: []byte("hello world")},
 		}}),
+		request("FINISH", OpFinish, &FinishRequest{Session: session, Origins: [][]byte{origin}, Entries: []FinishEntry{
+			{ResultKind: ResultStored, Receipt: receipt, Result: []byte("hello world")},
+		}}).of("an origin"),
 		answer("FINISH", OpFinish, &AckAnswer{Results: []SettleResult{{Status: OK, Reason: ReasonResultLost, Token: 5<<32 | 17}}}),
 		request("OUTPUT", OpOutput, &OutputRequest{Session: session, Entries: []OutputEntry{{Offset: 6, Receipt: receipt, Data: []byte("world")}}}),
 		answer("OUTPUT", OpOutput, &OutputAnswer{Results: []OutputResult{{Length: 11}, {Status: Stale, Reason: ReasonRegranted}}}),
@@ -931,3 +941,5 @@ func TestEveryOpcodeHasVectors(t *testing.T) {
 		}
 	}
 }
+
+var origin = (&Origin{BodyHash: HashOfBody([]byte("hello")), Tag: "greet", Token: "s3cret"}).Encode()

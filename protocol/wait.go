@@ -98,10 +98,14 @@ type WaitAnswer struct {
 	// HoldupCause and HoldupText name the most decisive holdup if it has no WaitHoldup, and then override Holdup. The cause
 	// is as in HoldupReason, and the text follows "because". They are empty without FeatureHoldupReasons.
 	HoldupCause, HoldupText string
+
+	// Origin is the encoded Origin of the result, if its worker has sent one. It needs version 3 of the protocol.
+	Origin []byte
 }
 
 func (m *WaitAnswer) hasDetails() bool {
-	return m.OutputCut || m.Holdup != WaitNoHoldup || m.EndedMs != 0 || m.RanMs != 0 || m.Consumer != "" || m.HoldupCause != ""
+	return m.OutputCut || m.Holdup != WaitNoHoldup || m.EndedMs != 0 || m.RanMs != 0 || m.Consumer != "" ||
+		m.HoldupCause != "" || len(m.Origin) > 0
 }
 
 // Validate checks that the request names one job, and that its values are within their limits.
@@ -130,8 +134,11 @@ func (m *WaitAnswer) Append(dst []byte) []byte {
 		dst = append(appendBool(dst, m.OutputCut), byte(m.Holdup))
 		dst = appendText(appendU32(appendU64(dst, m.EndedMs), m.RanMs), m.Consumer)
 	}
-	if m.HoldupCause != "" {
+	if m.HoldupCause != "" || len(m.Origin) > 0 {
 		dst = appendText(appendText(dst, m.HoldupCause), m.HoldupText)
+	}
+	if len(m.Origin) > 0 {
+		dst = appendShort(dst, m.Origin)
 	}
 	return dst
 }
@@ -153,6 +160,7 @@ func (m *WaitAnswer) Decode(b []byte) error {
 	r.text("error", MaxFieldBytes, &m.Error)
 	m.Output = r.long("output")
 	m.Result = r.long("result")
+	m.Origin = nil
 	if len(r.b) == 0 {
 		m.HoldupCause, m.HoldupText = "", ""
 		m.OutputCut, m.Holdup, m.EndedMs, m.RanMs, m.Consumer = false, WaitNoHoldup, 0, 0, ""
@@ -168,7 +176,11 @@ func (m *WaitAnswer) Decode(b []byte) error {
 	} else {
 		r.text("holdup_cause", MaxFieldBytes, &m.HoldupCause)
 		r.text("holdup_text", MaxFieldBytes, &m.HoldupText)
-		if m.HoldupCause == "" {
+		if len(r.b) > 0 {
+			if m.Origin = r.short("origin"); len(m.Origin) == 0 {
+				r.fail(Invalid, "origin", 0, "is present but empty")
+			}
+		} else if m.HoldupCause == "" {
 			r.fail(Invalid, "holdup_cause", 0, "is present but empty")
 		}
 	}

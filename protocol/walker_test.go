@@ -60,7 +60,7 @@ func (w *walker) walk(fields []field, prefix string) {
 			continue
 		}
 		if (f.Feature != "" || f.Since != 0) && w.at == len(w.b) { // without the feature or the version
-			if f.Type != "list" {
+			if f.Type != "list" && f.Name != "origin" {
 				w.note(prefix+f.Name, "0", "false", `""`)
 			}
 			continue

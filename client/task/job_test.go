@@ -80,29 +80,60 @@ func TestKeyDoesNotReachATaskWithALongerName(t *testing.T) {
 	})
 }
 
-func TestJobWhoseMessageIsDeletedHasAStateButNoResult(t *testing.T) {
+func TestResultIsFoundAndCheckedWithoutItsMessage(t *testing.T) {
 	withBroker(t, func(t *testing.T, b *testBroker) {
 		b.startWorker(addingMux())
-		sent := send(t, b.producer, add, pair{1, 2})
+		sent := send(t, b.producer, add, pair{1, 2}, task.UniqueKey("token"))
+		wantResult(t, sent, 3)
+		check(t, b.client.UpdateTopicWith(t.Context(), sent.Ref().Topic, client.TopicOptions{MaxAge: time.Second}))
+		time.Sleep(time.Minute)
+		if _, err := b.client.FindJob(t.Context(), sent.Ref()); !errors.Is(err, client.ErrMessageNotFound) {
+			t.Fatalf("the message is not deleted: %v", err)
+		}
+
+		wantResult(t, sent, 3)
+		wantResult(t, add.JobByKey(b.producer, "token"), 3)
+		own, other := add.Job(b.producer, sent.ID), task.NewWithResult[pair, int]("other").Job(b.producer, sent.ID)
+		wantResult(t, own, 3)
+		if got, err := other.Wait(t.Context()); !errors.Is(err, client.ErrMessageNotFound) {
+			t.Errorf("another task gets %d, %v", got, err)
+		}
+		poll := func(ctx context.Context, job client.JobRef) (client.JobView, error) {
+			return clienthook.Of(b.client).PollJob(ctx, job, 0)
+		}
+		for _, inspect := range []func(context.Context, client.JobRef) (client.JobView, error){b.client.InspectJob, poll} {
+			if v, err := inspect(t.Context(), own.Ref()); err != nil || string(v.Result) != "3" {
+				t.Errorf("got %+v, %v", v, err)
+			}
+			if v, err := inspect(t.Context(), other.Ref()); !errors.Is(err, client.ErrMessageNotFound) {
+				t.Errorf("another task gets %+v, %v", v, err)
+			}
+		}
+	})
+}
+
+func TestResultWithoutAnOriginIsWithheldOnceItsMessageIsDeleted(t *testing.T) {
+	const tooLongForAnOrigin = 240
+	long := task.NewWithResult[task.None, int](strings.Repeat("x", tooLongForAnOrigin))
+	var mux task.Mux
+	task.HandleWithResult(&mux, long, func(context.Context, task.None) (int, error) { return 3, nil })
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		b.startWorker(&mux)
+		sent := send(t, b.producer, long, task.None{})
 		wantResult(t, sent, 3)
 		check(t, b.client.UpdateTopicWith(t.Context(), sent.Ref().Topic, client.TopicOptions{MaxAge: time.Second}))
 		time.Sleep(time.Minute)
 
 		wantResult(t, sent, 3)
-		job := add.Job(b.producer, sent.ID)
+		job := long.Job(b.producer, sent.ID)
 		if got, err := job.Wait(t.Context()); !errors.Is(err, client.ErrResultLost) {
 			t.Errorf("Wait: got %d, %v", got, err)
 		}
-		inspected, err := b.client.InspectJob(t.Context(), job.Ref())
-		check(t, err)
-		polled, err := clienthook.Of(b.client).PollJob(t.Context(), job.Ref(), 0)
-		check(t, err)
-		for _, v := range []client.JobView{inspected, polled} {
-			if v.State != "done" || v.HasResult || !strings.Contains(v.ResultLost, "another task") {
-				t.Errorf("got %+v", v)
-			}
+		v, err := b.client.InspectJob(t.Context(), job.Ref())
+		if err != nil || v.State != "done" || v.HasResult || !strings.Contains(v.ResultLost, "another task") {
+			t.Errorf("got %+v, %v", v, err)
 		}
-		_, err = task.New[pair](add.Name()).Job(b.producer, sent.ID).Wait(t.Context())
+		_, err = task.New[task.None](long.Name()).Job(b.producer, sent.ID).Wait(t.Context())
 		check(t, err)
 	})
 }

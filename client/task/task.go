@@ -100,7 +100,7 @@ func (t *Task[A, R]) Message(args A, options ...SendOption) (*client.Message, er
 // in a URL by a random UniqueKey, such as rand.Text(), and find it with JobByKey.
 //
 // Job.Wait returns client.ErrMessageNotFound for the job of another task. That check reads the job's
-// message. Once retention has deleted it, Job.Wait returns client.ErrResultLost instead of a result.
+// message, or its result once the message is deleted.
 func (t *Task[A, R]) Job(s Sender, id client.MessageID) *Job[R] {
 	return &Job[R]{ID: id, sender: s, task: &t.declaration, topic: t.topic, unverified: true}
 }

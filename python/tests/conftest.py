@@ -64,6 +64,12 @@ def stored(broker, topic):
     return [json.loads(line) for line in output.split("\n") if line]
 
 
+def delete_messages(broker, topic):
+    """Has retention delete the finished messages of a topic."""
+    broker.run("topic", "update", topic, "--max-age", "1s")
+    wait_for(lambda: not broker.run("peek", "--topic", topic, "-o", "json").strip(), "retention")
+
+
 @pytest.fixture
 def broker():
     with Broker(timeout=PATIENCE) as broker:

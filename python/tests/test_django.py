@@ -10,7 +10,7 @@ from datetime import UTC, datetime, timedelta
 
 import django
 import pytest
-from conftest import PATIENCE, code_blocks, wait_for
+from conftest import PATIENCE, code_blocks, delete_messages, wait_for
 from django.conf import settings
 from django.core import checks
 from django.core.management import CommandError, call_command
@@ -344,6 +344,24 @@ def test_a_guessed_id_finds_no_result(site):
         for call in (job.wait, job.status, job.steps, job.cancel, lambda job=job: job.signal("go", 1)):
             with pytest.raises(leasemq.JobNotFound):
                 call()
+
+
+def test_only_the_right_id_finds_a_result_whose_message_is_deleted(site, broker):
+    site.configure()
+    own, other = tasks.echo.enqueue("own"), tasks.echo.enqueue("secret")
+    site.drain()
+    topic = default_task_backend._topic_of("default")
+    broker.run("pop", "--topic", topic, "--group", "audit", "--create", "--until-empty")
+    delete_messages(broker, topic)
+    found = fresh(other)
+    assert (found.id, found.return_value, found.args) == (other.id, [["secret"], {}], None)
+    assert leasemq.django.job(tasks.echo, other.id).wait(PATIENCE) == [["secret"], {}]
+    message_id, own_token = other.id.partition("_")[0], own.id.partition("_")[2]
+    for guess in (message_id, f"{message_id}_{own_token}"):
+        with pytest.raises(TaskResultDoesNotExist):
+            tasks.echo.get_result(guess)
+        with pytest.raises(leasemq.JobNotFound):
+            leasemq.django.job(tasks.echo, guess).wait(PATIENCE)
 
 
 def test_a_task_with_steps_finishes_once(site):

@@ -9,7 +9,7 @@ import uuid
 from pathlib import Path
 
 import pytest
-from conftest import PATIENCE, wait_for
+from conftest import PATIENCE, delete_messages
 
 import leasemq
 from leasemq.testing import Broker, inline
@@ -98,27 +98,37 @@ def test_a_unique_key_does_not_reach_a_task_with_a_longer_name(backend):
         greeting.job(unique_key="private:7").wait(PATIENCE)
 
 
-def test_a_job_whose_message_is_deleted_has_a_state_but_no_result(project):
-    project.write('app.task(name="loud")(lambda: "s3cret")')
+def test_a_result_is_found_and_checked_without_its_message(project):
+    project.write('app.task(name="loud", unique_for="1d")(lambda: "s3cret")')
     with leasemq.App(project.broker.addr, timeout=PATIENCE) as caller:
         quiet, loud = (caller.remote_task(name)(lambda: None) for name in ("quiet", "loud"))
-        loud_id = loud.send().id
+        loud_id = loud.options(unique_key="token").send().id
         project.drain()
-        project.broker.run("topic", "update", "tasks", "--max-age", "1s")
+        delete_messages(project.broker, "tasks")
 
-        def is_withheld():
-            try:
-                assert loud.job(loud_id).wait(PATIENCE) == "s3cret"
-            except leasemq.NoResult as error:
-                return "may belong to another task" in str(error)
-
-        wait_for(is_withheld, "retention")
-        assert caller.wait(loud_id).json() == "s3cret"
+        assert loud.job(loud_id).wait(PATIENCE) == loud.job(unique_key="token").wait(PATIENCE) == "s3cret"
         assert loud.job(loud_id).status().state == "done"
-        with pytest.raises(leasemq.NoResult):
+        with pytest.raises(leasemq.JobNotFound):
             asyncio.run(quiet.job(loud_id).await_result(PATIENCE))
-        with pytest.raises(leasemq.OutputLost):
+        with pytest.raises(leasemq.JobNotFound):
             quiet.job(loud_id).follow()
+
+
+def test_a_result_without_an_origin_is_withheld_once_its_message_is_deleted(project):
+    too_long_for_an_origin = "x" * 240
+    project.write(f'app.task(name="{too_long_for_an_origin}")(lambda: "s3cret")')
+    with leasemq.App(project.broker.addr, timeout=PATIENCE) as caller:
+        loud = caller.remote_task(too_long_for_an_origin)(lambda: None)
+        id = loud.send().id
+        project.drain()
+        delete_messages(project.broker, "tasks")
+
+        assert caller.wait(id).json() == "s3cret"
+        assert loud.job(id).status().state == "done"
+        with pytest.raises(leasemq.NoResult, match="may belong to another task"):
+            loud.job(id).wait(PATIENCE)
+        with pytest.raises(leasemq.OutputLost):
+            loud.job(id).follow()
 
 
 def test_a_unique_key_of_a_missing_topic_is_not_found(backend):

@@ -28,6 +28,9 @@ func (ls *leases) readFinish(o *Request, b []byte) error {
 	if err != nil {
 		return err
 	}
+	if len(r.Origins) > 0 && o.Version < 3 {
+		return request.Refusal(protocol.Invalid, 0, "the origins of results need version 3 of the protocol")
+	}
 	err = ls.readReceipts(o, r, r.Session, len(r.Entries), func(i int) []byte { return r.Entries[i].Receipt })
 	if err != nil {
 		return err
@@ -44,9 +47,12 @@ func finishLogBytes(b []byte) int {
 	return min(len(b), protocol.MaxBatchDataBytes) + entries*resultRecordBytes + node.SmallRecordBytes
 }
 
-// finish acks the lease of r with the entry x of a FINISH, and reports whether it has discarded the result. lostGrant is
+// finish acks the lease of r with entry i of a FINISH, and reports whether it has discarded the result. lostGrant is
 // lease.Verdict.Lost. settle is the SETTLE record that the request is building.
-func (ls *leases) finish(settle *codec.Settle, r *lease.Receipt, lostGrant bool, x *protocol.FinishEntry) (discarded bool) {
+func (ls *leases) finish(
+	settle *codec.Settle, r *lease.Receipt, lostGrant bool, f *protocol.FinishRequest, i int,
+) (discarded bool) {
+	x := &f.Entries[i]
 	if x.ResultKind == protocol.ResultNone && x.OutputBytes == 0 {
 		ls.settleWithoutResult(settle, r, lostGrant)
 		return false
@@ -82,6 +88,9 @@ func (ls *leases) finish(settle *codec.Settle, r *lease.Receipt, lostGrant bool,
 		if s, ok := ls.State.Sessions.Session(r.Session); ok {
 			consumer, _ := ls.State.Sessions.Names(s.Slot)
 			rec.Consumer = []byte(consumer)
+		}
+		if len(f.Origins) > 0 && ls.Journal.Format() >= codec.KeepResultsFormat {
+			rec.Origin = f.Origins[i]
 		}
 		ls.appendResult(settle, r, lostGrant, &rec)
 	}

@@ -38,3 +38,16 @@ func HasRoomFor(m *client.Message, more ...client.Property) bool {
 
 // StepChange is one operation on the steps of a job.
 type StepChange = clienthook.StepChange[client.Message]
+
+// OriginOfResult returns what the result of a job remembers of its message. ok is false if the job has no result, or if
+// its worker has sent no origin. group may be empty, as in client.JobRef.
+func OriginOfResult(
+	ctx context.Context, c *client.Client, topic, group string, id client.MessageID,
+) (origin protocol.Origin, ok bool, err error) {
+	r, a := protocol.WaitRequest{MessageID: id, Topic: topic, Group: group}, protocol.WaitAnswer{}
+	if err := clienthook.Of(c).Call(ctx, protocol.OpWait, r.Validate(), &r, &a); err != nil {
+		return origin, false, err
+	}
+	origin, ok = protocol.ParseOrigin(a.Origin)
+	return origin, ok, nil
+}

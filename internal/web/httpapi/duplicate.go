@@ -1,7 +1,6 @@
 package httpapi
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"net/http"
@@ -57,10 +56,10 @@ func unquote(value string) string {
 	return unescaper.Replace(value[1 : len(value)-1])
 }
 
-// checkSameJob returns the error 422 if the duplicate m differs from the first message with its key, whose result the
-// caller would otherwise take for its own.
+// checkSameJob returns the error 422 if the duplicate m differs from the first message with its key, or cannot be
+// compared with it, because the caller would otherwise take that message's result for its own.
 func (x *exchange) checkSameJob(ctx context.Context, first *client.SendResult, m *client.Message) error {
-	parts, err := x.differingParts(ctx, first, m)
+	parts, err := x.differingParts(ctx, first, m, x.query.Get("group"))
 	if len(parts) == 0 {
 		return err
 	}
@@ -73,42 +72,67 @@ func (x *exchange) checkSameJob(ctx context.Context, first *client.SendResult, m
 // knownDifferences is differingParts for a send that does not wait. That send has succeeded, so it reports no difference
 // if the user may not read the first message, or if the comparison fails or is slow.
 func (x *exchange) knownDifferences(ctx context.Context, first *client.SendResult, m *client.Message) []string {
-	if user, _, _ := x.r.BasicAuth(); !x.server.opts.MayLook(x.topic, user) {
+	user, _, _ := x.r.BasicAuth()
+	if !x.server.opts.MayLook(x.topic, user) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, compareTime)
 	defer cancel()
-	parts, _ := x.differingParts(ctx, first, m)
+	parts, _ := x.differingParts(ctx, first, m, x.server.opts.DefaultGroup(x.topic, user))
 	return parts
 }
 
 // differingParts returns in which of "body" and "tag" the duplicate m differs from the first message with its key. It
-// returns nothing if that message is gone or damaged, or if the topic compares only keys.
-func (x *exchange) differingParts(ctx context.Context, first *client.SendResult, m *client.Message) (parts []string, err error) {
+// returns nothing if the topic compares only keys, and an error if they cannot be compared. group has the first one's result.
+func (x *exchange) differingParts(
+	ctx context.Context, first *client.SendResult, m *client.Message, group string,
+) (parts []string, err error) {
 	if x.server.lookups.Acquire(ctx, 1) != nil {
 		return nil, errMemory
 	}
 	defer x.server.lookups.Release(1)
-	stored, err := x.readFirst(ctx, first)
-	refusal, refused := errors.AsType[*client.StatusError](err)
-	if refused && refusal.Status == client.StatusUnreadable && refusal.Reason != client.ReasonTemporary {
-		return nil, nil // a damaged message cannot be compared, but its result may be intact
-	} else if stored == nil {
+	origin, err := x.originOf(ctx, first, group)
+	if err != nil {
 		return nil, err
 	}
-	if body, err := stored.Body(); err == nil && !bytes.Equal(body, m.Body) {
+	if origin.BodyHash != protocol.HashOfBody(m.Body) {
 		parts = append(parts, "body")
 	}
-	if stored.Tag() != m.Tag {
+	if origin.Tag != m.Tag {
 		parts = append(parts, "tag")
 	}
 	if len(parts) == 0 {
 		return nil, nil
 	}
-	if joins, err := x.joinsJobs(ctx, stored.Tag()); joins || err != nil {
+	if joins, err := x.joinsJobs(ctx, origin.Tag); joins || err != nil {
 		return nil, err
 	}
 	return parts, nil
+}
+
+// originOf describes the message that a duplicate refers to. If that is gone or damaged, it asks the message's result in a
+// group, and returns the error 422 if there is none that knows.
+func (x *exchange) originOf(ctx context.Context, first *client.SendResult, group string) (protocol.Origin, error) {
+	stored, err := x.readFirst(ctx, first)
+	refusal, refused := errors.AsType[*client.StatusError](err)
+	isDamaged := refused && refusal.Status == client.StatusUnreadable && refusal.Reason != client.ReasonTemporary
+	if err != nil && !isDamaged && !errors.Is(err, client.ErrHandleNotFound) {
+		return protocol.Origin{}, err
+	}
+	if stored != nil {
+		if body, err := stored.Body(); err == nil {
+			return protocol.Origin{BodyHash: protocol.HashOfBody(body), Tag: stored.Tag()}, nil
+		}
+	}
+	origin, ok, err := plumbing.OriginOfResult(ctx, x.login.client, x.topic, group, first.ID)
+	if ok || err != nil && !errors.Is(err, client.ErrHandleNotFound) {
+		return origin, err
+	}
+	e := newError(http.StatusUnprocessableEntity, "key_unchecked", "this "+idempotencyHeader+" belongs to an earlier "+
+		"request, which is too old or too damaged to be compared: if this request repeats it, its job has the id in this "+
+		"answer; otherwise use a new key")
+	e.ID = first.ID.String()
+	return origin, e
 }
 
 // readFirst reads the message that a duplicate refers to. It returns nil without an error if that message is gone.

@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"bytes"
+	"context"
 	"crypto/rand"
 	"encoding/json"
 	"io/fs"
@@ -170,7 +171,7 @@ func TestDuplicateOfARescheduledOrRecalledMessage(t *testing.T) {
 	})
 }
 
-func TestDuplicateOfADamagedMessageGetsItsResult(t *testing.T) {
+func TestOnlyARepetitionOfADamagedMessageGetsItsResult(t *testing.T) {
 	simulate(t, func(t *testing.T, w *world) {
 		defer w.work(emit(0))()
 		const key, wait = "Idempotency-Key: k", jobs + "/messages?wait=5s"
@@ -181,8 +182,61 @@ func TestDuplicateOfADamagedMessageGetsItsResult(t *testing.T) {
 			w.post("/v1/topics/other/messages?create=true", string(filler)).want(201)
 		}
 		w.damage("alice asks")
-		w.post(wait, "bob asks", key).want(200, "done").wantDuplicate(true)
+		w.post(wait, "bob asks", key).want(422, "key_reused")
+		w.post(wait, "alice asks", key).want(200, "done").wantDuplicate(true)
 	})
+}
+
+func TestOnlyARepetitionOfADeletedMessageGetsItsResult(t *testing.T) {
+	simulate(t, func(t *testing.T, w *world) {
+		stop := w.work(func(_ context.Context, d *client.Delivery) error {
+			if d.Tag() == "silent" {
+				return nil
+			}
+			return d.SetResult([]byte("secret"))
+		})
+		const key, silentKey, wait = "Idempotency-Key: k", "Idempotency-Key: s", jobs + "/messages?wait=5s"
+		job := w.post(wait, "ada asks", key).want(200, "secret").header.Get("Location")
+		w.post(wait+"&tag=silent", "ada asks", silentKey).want(204)
+		stop()
+		wantChecks := func() {
+			t.Helper()
+			w.do("GET " + job).want(404)
+			w.post(wait, "eve asks", key).want(422, "key_reused", "another body:")
+			w.post(wait+"&tag=other", "ada asks", key).want(422, "key_reused", "another tag:")
+			w.post(jobs+"/messages", "eve asks", key).want(200).wantDiffers("body")
+			w.post(wait, "ada asks", key).want(200, "secret").wantDuplicate(true)
+			w.do("GET "+job+"/result").want(200, "secret")
+			w.post(wait+"&tag=silent", "eve asks", silentKey).want(422, "key_unchecked", notStored)
+		}
+		must(t, w.admin.UpdateTopicWith(t.Context(), "jobs", client.TopicOptions{MaxAge: time.Second}))
+		time.Sleep(time.Minute)
+		wantChecks()
+
+		// The segment of the message goes too, so the result is now a copy.
+		must(t, w.admin.CreateTopicWith(t.Context(), "other", client.TopicOptions{Queues: 1, MaxAge: time.Second}))
+		filler := make([]byte, 3<<20)
+		rand.Read(filler)
+		for range 6 {
+			w.post("/v1/topics/other/messages", string(filler)).want(201)
+		}
+		time.Sleep(4 * time.Minute)
+		w.restart()
+		if w.stores("ada asks") {
+			t.Fatal("the segment of the message is not deleted")
+		}
+		wantChecks()
+	})
+}
+
+// stores reports whether one of the broker's files has a text.
+func (w *world) stores(text string) (found bool) {
+	must(w.t, filepath.WalkDir(w.dir, func(path string, _ fs.DirEntry, err error) error {
+		data, _ := os.ReadFile(path) // a directory has no data
+		found = found || bytes.Contains(data, []byte(text))
+		return err
+	}))
+	return found
 }
 
 func TestLostIndexEntryIsReportedAndSharesNoResult(t *testing.T) {

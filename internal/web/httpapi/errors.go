@@ -17,7 +17,7 @@ type apiError struct {
 	Code    string `json:"code"`
 	Message string `json:"message"`
 	Stored  string `json:"stored,omitempty"` // "no" or "unknown"; only for sends
-	ID      string `json:"id,omitempty"`     // the first job; only for key_reused
+	ID      string `json:"id,omitempty"`     // the first job; only for key_reused and key_unchecked
 	Shard   string `json:"shard,omitempty"`  // the shard of the key; only for wrong_shard
 
 	status      int

@@ -60,7 +60,8 @@ paths:
           in: header
           description: |
             Like `unique_key`, and equal to it if both are given. Double quotes around the key are removed. With `wait`,
-            a body or a tag that differs from that of the first message gets 422, as long as that message can be read.
+            a body or a tag that differs from that of the first message gets 422, even after that message has been deleted.
+            So does a request that can be compared neither with that message nor with its result.
             Without `wait`, the status is 200, and the field `differs` names the difference. A topic or task with
             the rule `started` or `ended` compares only the key.
 
@@ -180,8 +181,9 @@ paths:
         "415": {$ref: "#/components/responses/UnsupportedEncoding"}
         "422":
           description: |
-            The `Idempotency-Key` belongs to the job `id`, which has another body or tag (`key_reused`). With `replace`, the
-            request was handled earlier, and its answer is no longer known.
+            The `Idempotency-Key` belongs to the job `id`, which has another body or tag (`key_reused`), or which can no
+            longer be compared with this request (`key_unchecked`). With `replace`, the request was handled earlier, and its
+            answer is no longer known.
           headers:
             Leasemq-Duplicate: {$ref: "#/components/headers/Duplicate"}
           content:
@@ -943,7 +945,7 @@ components:
           type: string
           description: Whether the message was stored. Every error of a send has this field.
           enum: ["no", unknown]
-        id: {type: string, description: "The job that has the key, for `key_reused`."}
+        id: {type: string, description: "The job that has the key, for `key_reused` and `key_unchecked`."}
         shard: {type: string, description: "The shard that the key belongs to, for `wrong_shard`."}
 
     Sent:
@@ -959,7 +961,7 @@ components:
           description: |
             The parts in which a duplicate with an `Idempotency-Key` differs from the earlier message. This request's job
             was not stored, so send it with a new key. The field is also absent if the user lacks the right `look` on the
-            topic, or if the earlier message could not be read within a second.
+            topic, or if the two could not be compared within a second.
 
     BatchMessage:
       type: object

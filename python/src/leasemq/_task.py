@@ -363,9 +363,8 @@ class TaskSender[**P, R]:
 
         Ids can be guessed, so name a job in a URL by a random unique key, such as ``secrets.token_urlsafe()``.
 
-        The job's methods raise JobNotFound for the job of another task. That check reads the job's message. Once
-        retention has deleted it, wait raises NoResult instead of returning a result. Without the right to look at the
-        topic, cancel skips the check.
+        The job's methods raise JobNotFound for the job of another task. That check reads the job's message, or its
+        result once the message is deleted. Without the right to look at the topic, cancel skips the check.
 
         ``unique_key`` may also be the result of outbox.add. If an outbox may be in use, a wait looks for a missing job
         for up to 30 seconds. A key finds its job while that is delayed, open or dead, and at least until the key

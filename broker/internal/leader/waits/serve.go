@@ -146,6 +146,9 @@ func (ws *Waits) complete(w *wait, d *draft) error {
 	case err == nil && r.Token <= d.staleToken:
 	case err == nil:
 		d.ResultKind, d.Result = protocol.ResultKind(r.Kind), r.Data
+		if w.origins {
+			d.Origin = r.Origin
+		}
 		if d.State != protocol.JobEnded {
 			break
 		}

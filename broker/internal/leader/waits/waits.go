@@ -66,6 +66,7 @@ type wait struct {
 	tasks      bool   // the client also has protocol.FeatureTasks
 	memoryHold bool   // the client has protocol.FeatureMemoryHold
 	reasons    bool   // the client has protocol.FeatureWaitDetails and FeatureHoldupReasons
+	origins    bool   // the client has protocol.FeatureWaitDetails and version 3 of the protocol
 
 	start startCheck
 
@@ -165,6 +166,7 @@ func (ws *Waits) Decide(o *request.Request, r *protocol.WaitRequest, client Clie
 		knowsSteps: o.Features&protocol.FeatureSteps != 0,
 		tasks:      o.Features&protocol.FeatureWaitDetails != 0 && o.Features&protocol.FeatureTasks != 0,
 		reasons:    o.Features&protocol.FeatureWaitDetails != 0 && o.Features&protocol.FeatureHoldupReasons != 0,
+		origins:    o.Features&protocol.FeatureWaitDetails != 0 && o.Version >= 3,
 	}
 	if r.Topic != "" {
 		slot, ok := ws.Topic(o, r.Topic)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hmac
 import struct
 import time
-from collections.abc import Generator
+from collections.abc import Generator, Iterable
 from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
@@ -24,6 +24,7 @@ TOKEN = "django-token"
 """The property with the random part of a Django result's id. Message ids can be guessed."""
 _PROPERTY_HEAD = struct.Struct("<BH")
 _RUNNING, _FAILED, _REJECTED, _MISSED_DEADLINE = 2, 1, 2, 5
+_WITHOUT_RESULT = ("GROUP_MODE_CONFLICT", "GROUP_NOT_FOUND", "HANDLE_NOT_FOUND", "NOT_ALLOWED", "TOPIC_NOT_FOUND")
 
 
 class PastAttempt(NamedTuple):
@@ -42,13 +43,14 @@ class PastAttempt(NamedTuple):
 class History(NamedTuple):
     answer: WaitAnswer
     tag: str
-    body: StoredBody
+    body: StoredBody | None
+    """None if only the result is left of the job, whose other times and attempts are then unknown too."""
     token: str
     """The property TOKEN, or ""."""
-    sent_at: datetime
+    sent_at: datetime | None
     attempts: list[PastAttempt]
     """The last 16, oldest first."""
-    leased_at: datetime
+    leased_at: datetime | None
     """The start of the current attempt of a leased job."""
     holder: str
 
@@ -64,12 +66,18 @@ class _Place(NamedTuple):
     holder: str
 
 
-def read_history(id: bytes, patience: float) -> Generator[Request | History, bytes]:
+def read_history(id: bytes, patience: float, topics: Iterable[str] = ()) -> Generator[Request | History, bytes]:
     """Reads all that Django's get_result needs. The group is the one with the topic's name, as for tasks.
 
-    Raises JobNotFound, also for a job that has ended and whose message retention has deleted.
+    ``topics`` are those that the job may have. Raises JobNotFound, also for a job that has ended, and of which
+    retention has left neither the message nor a result with an origin.
     """
     place, record = yield from _read_record(JobRef(id), time.monotonic() + patience)
+    if not record:
+        left = yield from _find_result_by_id(id, topics, time.monotonic() + patience)
+        if left and left.origin:
+            yield History(left, left.origin.tag, None, left.origin.token, None, [], None, "")
+            return
     if place.state not in (jobwire.QUEUED, jobwire.DELAYED):
         raise not_found(JobRef(id))
     body = jobwire.wait_request(place.job, 0, False, 0, 0)
@@ -87,16 +95,44 @@ def read_history(id: bytes, patience: float) -> Generator[Request | History, byt
 
 
 def find_id(job: JobRef, answer_by: float) -> Generator[Request, bytes, bytes]:
-    """Returns the id of the message with a unique key. Raises JobNotFound."""
+    """Returns the id of a job that has a message or a result. Raises JobNotFound."""
     try:
         place = yield from _find(job, answer_by)
     except Refused as error:
         if error.status == "TOPIC_NOT_FOUND":
             raise not_found(job) from None
         raise
-    if place.state == jobwire.UNKNOWN:
-        raise not_found(job)
-    return place.job.id
+    if place.state != jobwire.UNKNOWN:
+        return place.job.id
+    if left := (yield from _find_result(job._replace(group=job.topic), answer_by)):
+        return left.job.id
+    raise not_found(job)
+
+
+def _find_result(job: JobRef, answer_by: float) -> Generator[Request, bytes, WaitAnswer | None]:
+    """Returns the job if it has a result, which outlives its message."""
+    try:
+        answer = jobwire.parse_wait((yield Request(wire.WAIT, jobwire.wait_request(job, 0, False, 0, 0), answer_by)))
+    except Refused as error:
+        if error.status in _WITHOUT_RESULT:
+            return None
+        raise
+    return answer if answer.result_kind else None
+
+
+def _find_result_by_id(
+    id: bytes, topics: Iterable[str], answer_by: float
+) -> Generator[Request, bytes, WaitAnswer | None]:
+    """Is _find_result for a job whose topic is unknown. ``topics`` is read only if several groups read that topic."""
+    try:
+        return (yield from _find_result(JobRef(id), answer_by))
+    except Refused as error:
+        if error.status != "INVALID":
+            raise
+    for topic in topics:
+        if answer := (yield from _find_result(JobRef(id, topic=topic, group=topic), answer_by)):
+            return answer
+    return None
 
 
 def has_tag(
@@ -104,9 +140,20 @@ def has_tag(
 ) -> Generator[Request, bytes, bool | None]:
     """Reports whether the job's message is in the job's topic and has the tag, and the token unless that is None.
 
-    Returns None if the user may not read the message, or if retention has deleted it. An unknown message may still have
-    a result, so that is None too, unless the message ``must_exist``: another task's message could get its id next.
+    Without the message, it checks the origin of the job's result. Returns None if there is none, or if the user may not
+    read either. An unknown message that ``must_exist`` is False instead: another task's message could get its id next.
     """
+    matches = yield from _message_has_tag(job, tag, answer_by, must_exist, token)
+    if matches is None:
+        left = yield from _find_result(job._replace(group=job.topic), answer_by)
+        if left and left.origin:
+            return left.origin.tag == tag and (token is None or is_same_token(token, left.origin.token))
+    return matches
+
+
+def _message_has_tag(
+    job: JobRef, tag: str, answer_by: float, must_exist: bool, token: str | None
+) -> Generator[Request, bytes, bool | None]:
     try:
         place, record = yield from _read_record(job, answer_by)
         if place.state == jobwire.UNKNOWN and must_exist:
@@ -129,11 +176,14 @@ def has_tag(
 
 
 def read_token(job: JobRef, patience: float) -> Generator[Request | str, bytes]:
-    """Yields the token of the job's message, or "". Raises JobNotFound if the message cannot be read."""
+    """Yields the token of the job's message, or "". Raises JobNotFound if neither the message nor a result has it."""
     _, record = yield from _read_record(job, time.monotonic() + patience)
-    if not record:
+    if record:
+        yield _parse_record(record)[2]
+    elif (left := (yield from _find_result_by_id(job.id, (), time.monotonic() + patience))) and left.origin:
+        yield left.origin.token
+    else:
         raise not_found(job)
-    yield _parse_record(record)[2]
 
 
 def with_token(message_id: str, token: str | None) -> str:

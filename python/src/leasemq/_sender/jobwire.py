@@ -29,6 +29,7 @@ _OPEN_STATES: dict[int, JobState] = {1: "delayed", 2: "ready", 3: "blocked", 4: 
 _ENDINGS: dict[int, JobState] = {1: "done", 2: "cancelled", 3: "dead", 4: "dropped", 5: "skipped"}
 _HOLDUPS = {1: "no_group", 2: "not_subscribed", 3: "paused", 4: "no_workers", 5: "postponed", 6: "busy", 7: "memory"}
 _ENDED, _ENDING_CANCELLED = 6, 2
+_BODY_HASH_BYTES = 16
 
 
 class JobRef(NamedTuple):
@@ -40,6 +41,13 @@ class JobRef(NamedTuple):
     unique_key: bytes = b""
     group: str = ""
     shard: str = ""  # if it is known
+
+
+class Origin(NamedTuple):
+    """What a result remembers of its message."""
+
+    tag: str
+    token: str
 
 
 class WaitAnswer(NamedTuple):
@@ -66,6 +74,7 @@ class WaitAnswer(NamedTuple):
     """The most decisive holdup, if it has no number."""
     holdup_text: str = ""
     """The broker's words for that cause."""
+    origin: Origin | None = None
 
 
 class CancelAnswer(NamedTuple):
@@ -134,7 +143,19 @@ def parse_wait(body: bytes) -> WaitAnswer:
     )
     if not reader.has_more():
         return answer
-    return answer._replace(holdup_cause=reader.text(), holdup_text=reader.text().replace("{group}", group))
+    answer = answer._replace(holdup_cause=reader.text(), holdup_text=reader.text().replace("{group}", group))
+    if not reader.has_more():
+        return answer
+    return answer._replace(origin=_parse_origin(reader.take(reader.take(1)[0])))
+
+
+def _parse_origin(data: bytes) -> Origin | None:
+    """Returns None for a malformed origin, which comes from a worker and not from the broker."""
+    reader = _Reader(data[_BODY_HASH_BYTES:])
+    try:
+        return Origin(reader.text(), reader.text())
+    except ProtocolError:
+        return None
 
 
 def cancel_request(job: JobRef) -> bytes:

@@ -89,7 +89,7 @@ def seconds_until(end_by: float) -> float | None:
 
 
 def locate[T](job: JobRef, end_by: float, patience: float) -> Steps[T]:
-    """Raises JobNotFound unless the broker has the job's message."""
+    """Raises JobNotFound unless the broker has the job's message or its result."""
     yield from history.find_id(job, min(time.monotonic() + patience, end_by + _ANSWER_GRACE_SECONDS))
 
 

@@ -28,6 +28,7 @@ FEATURE_REPLACE, FEATURE_SITES = 1 << 30, 1 << 18
 LIST_STEPS, FEATURE_STEP_RECOVERY = 118, 1 << 55
 VERSION = 1
 REQUIRED_VERSION = 2  # brokers before 0.12 lack it; it changes none of the bodies here
+NEWEST_VERSION = 3  # adds the origin of a result to the answer to WAIT
 
 MAX_FRAME_BYTES = 8 << 20
 MAX_BODY_BYTES = 4 << 20
@@ -180,7 +181,7 @@ def parse_error(status: Status, body: bytes) -> StatusError:
 
 def hello_request(features: int, client_info: str) -> bytes:
     info = client_info.encode(errors="replace")[:MAX_FIELD_BYTES]
-    return struct.pack("<BBQH", VERSION, REQUIRED_VERSION, features, 0) + short(info)
+    return struct.pack("<BBQH", VERSION, NEWEST_VERSION, features, 0) + short(info)
 
 
 def superseding_hello_request(hello: bytes, client_id: int, connection: int) -> bytes:

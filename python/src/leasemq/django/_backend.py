@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import secrets
+from collections.abc import Iterator
 from dataclasses import replace
 from datetime import datetime, timedelta
 from functools import cached_property
@@ -146,7 +147,8 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
         except ValueError as error:
             raise TaskResultDoesNotExist(str(error)) from None
         try:
-            history = app._finish(app._on_shard(lambda _: read_history(id, app._timeout), jobwire.JobRef(id)))
+            reading = app._on_shard(lambda _: read_history(id, app._timeout, self._topics()), jobwire.JobRef(id))
+            history = app._finish(reading)
             if not is_same_token(token, history.token):
                 raise jobwire.not_found(jobwire.JobRef(id))
             result = self._result_of(history)
@@ -155,6 +157,11 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
         except (JobNotFound, NoResult) as error:
             raise TaskResultDoesNotExist(str(error)) from None
         return result
+
+    def _topics(self) -> Iterator[str]:
+        """Yields the topics of the backend's queues, or those of the known tasks if it accepts any queue."""
+        for queue in self.queues or {task.queue_name for task in _tasks.discover().values()}:
+            yield self._options.topic_prefix + queue
 
     def _topic_of(self, queue: str) -> str:
         topic = self._options.topic_prefix + queue
@@ -174,13 +181,15 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
         if task is None:
             raise JobNotFound(f"the job {id} does not belong to a task of this backend that this process has imported")
         try:
-            body = history.body.decompress()
+            body = history.body.decompress() if history.body else b""
         except ValueError as error:
             raise Error(f"the job {id} cannot be read: {error}") from None
         try:
             result = self._decode(task, _tasks.result_id(id, {TOKEN: history.token}), answer.job.topic, body)
         except CannotRun as error:
             raise JobNotFound(f"the job {id} cannot be read: {error}") from None
+        if history.body is None:  # empty arguments would look like those of the call
+            _tasks.update(result, args=None, kwargs=None)
 
         runs: list[tuple[datetime | None, str]] = [
             (attempt.started_at, attempt.consumer) for attempt in history.attempts
