@@ -27,7 +27,7 @@ func (t *Table) GrantByKey(r *codec.GrantByKey, epoch uint32, stampMs int64, hol
 		t.grantKeyed(g, ci, run, keys[:run.Count])
 		keys = keys[run.Count:]
 	})
-	t.forgetIdleKeys(len(r.Keys) + forgottenPerGrant)
+	t.forgetIdleKeys(stampMs, len(r.Keys)+forgottenPerGrant)
 }
 
 // grantKeyed applies one run of a GRANT_BY_KEY record. keys has the key hash of each message in the run.

@@ -1,9 +1,6 @@
 package lease
 
-import (
-	"cmp"
-	"container/heap"
-)
+import "cmp"
 
 // The starts of a rate-limited key are spaced evenly, so a key needs only the time of its next start. Timers fire a few
 // milliseconds late, so a key may catch up on the starts that it missed in the last slackUs. To compensate, the spacing
@@ -57,63 +54,5 @@ func (t *Table) shortenWaits(group uint32, stampMs int64) {
 			}
 		}
 	}
-}
-
-// idleKey names a key that has no messages left. Its activeKey is kept until its rate no longer delays the next start.
-type idleKey struct {
-	nextUs int64
-	hash   uint64
-	group  uint32
-}
-
-// delaysStarts reports whether a key whose next start is at nextUs can still delay a grant that follows the latest
-// GRANT_BY_KEY record.
-func (t *Table) delaysStarts(nextUs int64) bool { return nextUs > max(t.grantedMs*1000-slackUs, 0) }
-
-// idleKeys is a heap with the earliest next start first, so that a key with a long period keeps no others in memory.
-type idleKeys []idleKey
-
-func (h idleKeys) Len() int           { return len(h) }
-func (h idleKeys) Less(i, j int) bool { return h[i].nextUs < h[j].nextUs }
-func (h idleKeys) Swap(i, j int)      { h[i], h[j] = h[j], h[i] }
-
-// Push and Pop complete heap.Interface. add and removeFirst replace them, because they would allocate for each key.
-func (h *idleKeys) Push(any) { panic("use add") }
-func (h *idleKeys) Pop() any { panic("use removeFirst") }
-
-func (h *idleKeys) add(key idleKey) {
-	*h = append(*h, key)
-	heap.Fix(h, len(*h)-1)
-}
-
-func (h *idleKeys) removeFirst() idleKey {
-	first, last := (*h)[0], len(*h)-1
-	h.Swap(0, last)
-	if *h = (*h)[:last]; last > 0 {
-		heap.Fix(h, 0)
-	}
-	return first
-}
-
-// spareIdleKeys is the room that the heap of idle keys may keep while it is nearly empty.
-const spareIdleKeys = 1024
-
-// forgetIdleKeys removes up to limit keys that have no messages and whose rate can no longer delay a grant. Such a key
-// behaves like an unknown one, so the nodes of a cluster need not remove it at the same time. It reports whether more
-// keys can be removed.
-func (t *Table) forgetIdleKeys(limit int) (more bool) {
-	for len(t.idleKeys) > 0 && !t.delaysStarts(t.idleKeys[0].nextUs) {
-		if limit--; limit < 0 {
-			return true
-		}
-		idle := t.idleKeys.removeFirst()
-		if k := t.keys.find(idle.group, idle.hash); k != 0 && t.keys.rows.At(k).firstQueue == 0 &&
-			!t.delaysStarts(t.keys.rows.At(k).nextUs) {
-			t.keys.remove(k)
-		}
-	}
-	if cap(t.idleKeys) > 4*len(t.idleKeys)+spareIdleKeys {
-		t.idleKeys = append(idleKeys(nil), t.idleKeys...)
-	}
-	return false
+	t.updateIdleKeys(group)
 }

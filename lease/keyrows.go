@@ -58,7 +58,8 @@ func (t *Table) keyLimitRecords() []codec.KeyRate {
 
 // pendingStarts returns the next start of each key whose rate can still delay a message, sorted by group and key hash.
 // It always includes the next start of a whole group, because the group's rate may be lowered.
-func pendingStarts(keys *slab.Slab[activeKey], grantedMs int64) (list []codec.KeyStartRow) {
+func pendingStarts(keys *slab.Slab[activeKey], grantedMs int64) []codec.KeyStartRow {
+	list := make([]codec.KeyStartRow, 0, keys.Len())
 	for i := uint32(1); i < keys.End(); i++ {
 		if k := keys.At(i); keys.Used(i) && (k.hash == wholeGroup || k.nextUs > max(grantedMs*1000-slackUs, 0)) {
 			list = append(list, codec.KeyStartRow{Group: k.group, Key: k.hash, NextUs: k.nextUs})

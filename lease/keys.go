@@ -252,7 +252,7 @@ func (t *Table) tidyKeyQueue(l uint32) {
 	t.keyWheel.Cancel(k)
 	delete(t.loadedLeasesMs, k)
 	if key := t.keys.rows.At(k); t.delaysStarts(key.nextUs) {
-		t.idleKeys.add(idleKey{key.nextUs, key.hash, key.group})
+		t.addIdleKey(idleKey{key.nextUs, key.hash, key.group})
 	} else {
 		t.keys.remove(k)
 	}
@@ -401,7 +401,7 @@ func (t *Table) recheckAllKeys() { t.recheckKeysBelow = t.keys.rows.End() }
 // It also removes idle keys, and reports whether work remains.
 func (t *Table) advanceKeys(nowMs int64, limit int) (more bool) {
 	more = t.keyWheel.Advance(nowMs, limit, t.refreshKey)
-	more = t.forgetIdleKeys(limit) || more
+	more = t.forgetIdleKeys(nowMs, limit) || more
 	for ; limit > 0 && t.recheckKeysBelow > 1; limit-- {
 		if t.recheckKeysBelow--; t.keys.rows.Used(t.recheckKeysBelow) {
 			t.refreshKey(t.recheckKeysBelow)

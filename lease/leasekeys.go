@@ -87,7 +87,7 @@ func (t *Table) ApplyKeyStart(r *codec.KeyStartRow) {
 	if k == 0 {
 		k = t.keys.add(activeKey{hash: r.Key, group: r.Group})
 		if r.Key != wholeGroup {
-			t.idleKeys.add(idleKey{r.NextUs, r.Key, r.Group})
+			t.addIdleKey(idleKey{r.NextUs, r.Key, r.Group})
 		}
 	}
 	t.keys.rows.Mut(k).nextUs = r.NextUs

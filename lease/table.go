@@ -138,6 +138,8 @@ type Table struct {
 	keyLimits        int
 	keyLimitBytes    int64 // total length of the keys that have their own limit
 	idleKeys         idleKeys
+	numIdleKeys      map[uint32]int     // by group id; derived
+	lapsedKeys       []idleKey          // oldest first; derived
 	keyWheel         *timingwheel.Wheel // fires when the rate of a key allows its next start
 	recheckKeysBelow uint32             // Advance must still refresh the keys below this index
 	holds            keyHolds
@@ -212,6 +214,7 @@ func New() *Table {
 		results:     newResultSet(),
 		notes:       newRowMap[note](),
 		past:        newRowMap[pastAttempts](),
+		numIdleKeys: map[uint32]int{},
 		keyedGroups: map[uint32]*keyedGroup{}, keys: newRowMap[activeKey](), cursorKeys: slab.New[cursorKeys](),
 		keyQueues:  slab.New[keyQueue](),
 		keyMembers: newRowMap[keyMember](), farLinks: map[messagePlace]uint64{}, maxLinkDistance: maxLinkDistance,

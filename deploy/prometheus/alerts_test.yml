@@ -149,7 +149,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: bad}
             exp_annotations:
-              summary: bad holds new jobs back, because the retrying jobs of a group fill their share of its memory.
+              summary: bad holds new jobs back, because the retrying jobs or waiting keys of a group fill their share of its memory.
               command: leasemq top
               runbook: docs/monitoring.md#the-broker-is-short-of-memory
 

@@ -83,6 +83,8 @@ func TestAReasonAppliesOnlyToTheJobsThatItStops(t *testing.T) {
 		{"a full disk", func(s *Subscription) { s.ShortOfDisk = true }, unread, Disk, 1},
 		{"no memory for new jobs", func(s *Subscription) { s.ShortOfMemory = true }, unread, Memory, 0},
 		{"no memory for returned jobs", func(s *Subscription) { s.ShortOfMemory = true }, returned, 0, leaseRoom},
+		{"no memory for new keys", func(s *Subscription) { s.NoNewKeys = true }, unread, KeyMemory, 0},
+		{"no memory for keys, and returned jobs", func(s *Subscription) { s.NoNewKeys = true }, returned, 0, leaseRoom},
 		{"no memory for most jobs", func(s *Subscription) { s.ShortOfMemory = true }, Queue{Ready: 20, New: 18}, Memory, 2},
 		{"a queue at its unsettled limit", func(s *Subscription) { s.UnsettledPerQueue = 4 }, unread, Unsettled, leaseRoom},
 		{"a queue at its share", func(s *Subscription) { s.UnsettledFree = 4 }, unread, Unsettled, leaseRoom},

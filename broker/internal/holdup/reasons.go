@@ -23,6 +23,7 @@ const (
 	Drain
 	Disk
 	Memory
+	KeyMemory
 	Unsettled
 	BlockedLimit
 	Rate
@@ -54,6 +55,7 @@ const (
 	countAll demandRule = iota
 	countNone
 	countRedeliveries
+	countBehindCursor
 	countOnePerQueue // some workers must stay, because only a success ends the reason
 )
 
@@ -79,6 +81,10 @@ var reasons = [...]Reason{{
 	Set: Memory, Cause: "memory", Name: "memory", demand: countRedeliveries,
 	Sentence: "the group's retrying jobs fill their share of the broker's memory",
 	Remedy:   "new jobs wait until some of them are done",
+}, {
+	Set: KeyMemory, Cause: "key_memory", Name: "the memory for keys", demand: countBehindCursor,
+	Sentence: "the keys that wait for their rate fill the group's share of the broker's memory",
+	Remedy:   "jobs with new keys wait until the periods of other keys end, or until the broker has more memory",
 }, {
 	Set: Unsettled, Cause: "unsettled", Name: "the limit on unsettled jobs",
 	Sentence: "a queue has as many leased and retrying jobs as the broker allows",

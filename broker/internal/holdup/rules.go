@@ -47,6 +47,7 @@ type Limits struct {
 	UnsettledFree     int  // what all groups have left of the limit on leased and requeued jobs
 	BlockedFree       int  // how many more jobs may become blocked
 	ShortOfMemory     bool // the subscription's retrying jobs leave no memory for first deliveries
+	NoNewKeys         bool // the group's waiting keys leave no memory for further keys with a rate
 }
 
 // LeaseRoom returns how many more leases a queue with that many may have.
@@ -122,6 +123,7 @@ func (s *Subscription) Reasons(q Queue) Set {
 		when(s.AtRate, Rate) |
 		when(s.Suspects > 0, Suspects) |
 		when(s.LeaseRoom(q.Leased) == 0, MaxInFlight) |
+		when(q.Unread > 0 && s.NoNewKeys, KeyMemory) |
 		when(q.New > 0 && !s.AllowsUnsettled(q.Unsettled, 0), Unsettled) |
 		when(q.Unread > 0 && s.Keyed && !s.AllowsBlocking(0), BlockedLimit)
 }
@@ -145,6 +147,8 @@ func (s *Subscription) DemandRoom(q Queue) int {
 			return 0
 		case countRedeliveries:
 			room = min(room, q.Ready+q.Blocked-q.New)
+		case countBehindCursor:
+			room = min(room, q.Ready+q.Blocked-q.Unread)
 		case countOnePerQueue:
 			room = min(room, 1)
 		}

@@ -47,6 +47,9 @@ func (pl *planner) wakeWithMemory() {
 		sub := pl.State.Leases.At(slot)
 		return !pl.HoldsForMemory(&sub)
 	})
+	pl.waiting.EndWhere(holdup.KeyMemory, func(slot uint32) bool {
+		return pl.subs.bySlot[slot].id == 0 || !pl.HoldsNewKeys(pl.State.Leases.At(slot).Group)
+	})
 }
 
 // leaseEnded wakes the pops that a limit on the leases of a queue or of a session may have stopped.

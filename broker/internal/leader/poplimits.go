@@ -11,7 +11,17 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-var errHeldForMemory = request.Refusal(protocol.LimitExceeded, 0, holdup.Memory.First().Text())
+var (
+	errHeldForMemory    = request.Refusal(protocol.LimitExceeded, 0, holdup.Memory.First().Text())
+	errHeldForKeyMemory = request.Refusal(protocol.LimitExceeded, 0, holdup.KeyMemory.First().Text())
+)
+
+// parkForKeyMemory parks the subscription in a slot, whose pop has met a new key for which its group has no memory.
+func (pl *planner) parkForKeyMemory(slot uint32) {
+	pl.Stats.PopsHeldForMemory.Add(1)
+	pl.waiting.Park(slot, holdup.KeyMemory)
+	pl.WarnLimit("key memory", errHeldForKeyMemory, "group", pl.State.Sessions.GroupName(pl.State.Leases.At(slot).Group))
+}
 
 // parkAtUnsettledLimit parks the subscription in a slot, whose pop has met the limit on the memory or the broker-wide limit
 // on unsettled messages.
@@ -30,7 +40,8 @@ func (pl *planner) parkAtUnsettledLimit(slot uint32) {
 	pl.waiting.Park(slot, holdup.Unsettled)
 }
 
-// limitRefusal returns a refusal if a pop gets nothing because of a limit on unsettled or blocked messages.
+// limitRefusal returns a refusal if a pop gets nothing because of a limit on unsettled or blocked messages, or on
+// the memory.
 func (pl *planner) limitRefusal(w *Pop) error {
 	if w.repeats != 0 || w.pull.on {
 		return nil // neither adds unsettled messages
@@ -38,6 +49,9 @@ func (pl *planner) limitRefusal(w *Pop) error {
 	hold, q := pl.begin(w.sub, 0, 0, pl.NowMs()).FindBrokerLimit()
 	if hold == 0 {
 		return nil
+	}
+	if hold&pick.KeyMemory != 0 {
+		return errHeldForKeyMemory
 	}
 	group := slog.String("group", pl.State.Sessions.GroupName(w.group))
 	if hold&pick.BlockedLimit != 0 {

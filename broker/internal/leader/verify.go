@@ -139,7 +139,7 @@ func (ld *Leader) deliverable(w *Pop, q uint16) bool {
 			return !found
 		})
 	}
-	if found || !allowsNew || ld.waiting.IsParked(w.sub, holdup.BlockedLimit) {
+	if found || !allowsNew || ld.waiting.IsParked(w.sub, holdup.BlockedLimit|holdup.KeyMemory) {
 		return found
 	}
 	queueSlot := ld.State.Topics.SlotOfQueue(w.topic, q)

@@ -20,6 +20,7 @@ func (rd *Reader) QueueLimits(sub *lease.Sub, rules *protocol.GroupRules) holdup
 		UnsettledFree:     rd.Limits.Unsettled - rd.State.Leases.Unsettled(),
 		BlockedFree:       rd.Limits.Parked - rd.State.Leases.Parked(),
 		ShortOfMemory:     rd.HoldsForMemory(sub),
+		NoNewKeys:         rd.HoldsNewKeys(sub.Group),
 	}
 }
 

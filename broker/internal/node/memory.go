@@ -12,7 +12,8 @@ import (
 )
 
 // A job takes no memory before its first delivery, so an outage would move a whole backlog from the disk into memory.
-// This file decides when a subscription has so many retrying jobs that it gets no first deliveries.
+// This file decides when a subscription has so many retrying jobs that it gets no first deliveries. A key with a rate
+// takes memory for a period after each start, so the same rule decides when a group gets no new keys.
 //
 // The memory is estimated from the counts of the state. A measurement of the heap would never end a hold, because slabs
 // keep their pages for reuse. The estimate is also the same after a restart and on every node.
@@ -24,8 +25,13 @@ const (
 	copyBytes = 200
 	// minRetryingToHold is how many retrying jobs a subscription may always have, so that a few failures never stop it.
 	minRetryingToHold = 1000
+	// idleKeyBytes is the memory of a key that has no jobs and waits for its rate, including its row while a snapshot is
+	// written. keyQueueBytes is that of a key with jobs in one queue.
+	idleKeyBytes, keyQueueBytes = 96, 144
 	// ownPerFree is how many bytes a subscription's retrying jobs may take for each byte that they leave to others.
 	ownPerFree = 4
+	// 1/minShare of the budget is what one subscription's retrying jobs, or one group's keys, may always take.
+	minShare = 16
 	// bufferBytes is about what a busy broker needs without any state. Most of it is the log's buffer.
 	bufferBytes = 96 << 20
 	// minMemoryBytes is the memory that a broker needs for its buffers while it takes in or delivers a large backlog.
@@ -93,7 +99,8 @@ func (rd *Reader) stateBytes() (sum int64) {
 		{leases.Results(), 56},
 		{leases.Parked(), 9},
 		{leases.Aside(), 100}, // only the leader has these, and they shrink when it restarts
-		{leases.KeyQueues(), 144},
+		{leases.KeyQueues(), keyQueueBytes},
+		{leases.IdleKeys(), idleKeyBytes},
 		{st.Topics.Copies(), copyBytes},
 		{st.Steps.Len() + st.Steps.NumJobs(), 75},
 		{st.Stored.Keys() + keptKeys, uniqueKeyBytes},
@@ -136,10 +143,25 @@ func (rd *Reader) lacksMemoryFor(sub *lease.Sub) bool {
 	return exceedsShare(int64(sub.Waiting)*retryingJobBytes, all, rd.stateBytes(), nd.stateBudgetBytes)
 }
 
+// HoldsNewKeys reports whether a group gets no jobs of new keys that have a rate, because the keys that already wait have
+// used up their share of the memory.
+func (rd *Reader) HoldsNewKeys(group uint32) bool {
+	budget, leases := rd.node.stateBudgetBytes, rd.State.Leases
+	bytesOf := func(idle, keyQueues int) int64 { return int64(idle)*idleKeyBytes + int64(keyQueues)*keyQueueBytes }
+	all := bytesOf(leases.IdleKeys(), leases.KeyQueues())
+	if budget == 0 || all < budget/minShare || !leases.HasKeyRates(group) {
+		return false
+	}
+	state := rd.stateBytes()
+	return exceedsShare(all, all, state, budget) && // this avoids reading the group's cursors
+		exceedsShare(bytesOf(leases.WaitingKeys(group)), all, state, budget)
+}
+
 // exceedsShare compares the bytes of one subscription's retrying jobs, of all retrying jobs and of the whole state with the
 // budget. Retrying jobs may always take a quarter of it, because holding them back does not shrink the rest of the state.
-// Each subscription may always take a sixteenth, so that one failing group does not stop the others.
+// Each subscription may always take a sixteenth, so that one failing group does not stop the others. The keys of a group
+// have the same share.
 func exceedsShare(own, all, state, budget int64) bool {
 	free := max(budget-state, budget/4-all)
-	return own >= budget/16 && own/ownPerFree >= free
+	return own >= budget/minShare && own/ownPerFree >= free
 }

@@ -144,7 +144,7 @@ var statMetrics = []statMetric{
 	{stat: "pops_held_for_disk", metric: "leasemq_pops_held_for_disk_total",
 		help: "Pops that were refused because their group's attempts keep failing on a nearly full disk."},
 	{stat: "pops_held_for_memory", metric: "leasemq_pops_held_for_memory_total",
-		help: "Times that a pop got no new jobs because its group's retrying jobs fill their share of the memory."},
+		help: "Times that a pop got no new jobs because its group's retrying jobs or waiting keys fill their share of the memory."},
 	{stat: "output_bytes", metric: "leasemq_output_bytes", help: "Memory that holds the live output of jobs."},
 	{stat: "output_refused", metric: "leasemq_output_refused_total", help: "Times that a job's output was refused at a limit."},
 

@@ -47,6 +47,7 @@ const (
 	BehindCursor                    // the cursor has passed the job, which belongs to an ordered group
 	UnsettledAll                    // any group finishes a job
 	BlockedLimit                    // any group delivers a blocked job
+	KeyMemory                       // the periods of other keys have ended
 	InFlight                        // a lease of the queue ends
 	UnsettledQueue                  // a job of the queue finishes
 	KeyBusy                         // the key may start a job again
@@ -57,14 +58,14 @@ const (
 	// Unsettled has the reasons that the limits on leased and requeued jobs cause.
 	Unsettled = UnsettledAll | UnsettledQueue
 	// staysActive has the reasons whose end does not mark the queue active.
-	staysActive = AnswerFull | RecordFull | Loading | BehindCursor | UnsettledAll | BlockedLimit
+	staysActive = AnswerFull | RecordFull | Loading | BehindCursor | UnsettledAll | BlockedLimit | KeyMemory
 	// ofOneKey has the reasons that stop one key queue. Any other reason also stops the other keys of the queue.
 	ofOneKey = Loading | BehindCursor | KeyBusy | IndexLost | Unsettled
 )
 
 var holdNames = [...]string{
-	"AnswerFull", "RecordFull", "Loading", "BehindCursor", "UnsettledAll", "BlockedLimit", "InFlight", "UnsettledQueue",
-	"KeyBusy", "IndexLost",
+	"AnswerFull", "RecordFull", "Loading", "BehindCursor", "UnsettledAll", "BlockedLimit", "KeyMemory", "InFlight",
+	"UnsettledQueue", "KeyBusy", "IndexLost",
 }
 
 // String returns the names of the reasons, separated by commas.

@@ -27,6 +27,7 @@ import (
 //	rules [ordered] [hold-dead] [fair] [max-per-key=N] [max-key-rate=N] [max-in-flight=N]
 //	key KEY [running=N] [rate=N]        gives a key its own limits
 //	limits [unsettled=N] [per-queue=N] [blocked=N] [sortable=N] [runs=N] [skipped=N] [keys=N] [short-of-memory]
+//	       [no-new-keys]
 //	send [queue=N] [high|low] [size=BYTES] JOBS
 //	backlog jobs=N [keys=N] QUEUES      sends jobs of 1 KiB to those queues in rotation, with N keys in each queue
 //	age                                 other topics fill the log, so that no job is recent
@@ -134,7 +135,7 @@ func (b *testBroker) run(c *command) {
 			record: RecordSize{c.number("runs", plenty), c.number("skipped", plenty), c.number("keys", plenty)},
 		}
 		b.limits.perQueue = c.number("per-queue", b.limits.unsettled)
-		b.limits.shortOfMemory = c.flag("short-of-memory")
+		b.limits.shortOfMemory, b.limits.noNewKeys = c.flag("short-of-memory"), c.flag("no-new-keys")
 		b.markAllActive()
 	case "send":
 		level := protocol.PriorityNormal

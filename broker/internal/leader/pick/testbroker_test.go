@@ -42,7 +42,7 @@ type testLimits struct {
 	unsettled, perQueue, blocked int
 	sortable                     int // how many jobs a fair group may have sorted
 	record                       RecordSize
-	shortOfMemory                bool
+	shortOfMemory, noNewKeys     bool
 }
 
 type testJob struct {
@@ -189,7 +189,7 @@ func (b *testBroker) begin(maxJobs, maxBytes int) *Picker {
 	terms := b.terms
 	terms.Keyed, terms.MaxJobs, terms.MaxBytes, terms.Record = b.table.HasKeyRules(groupID), maxJobs, maxBytes, b.limits.record
 	terms.UnsettledPerQueue, terms.UnsettledFree = b.limits.perQueue, b.limits.unsettled-b.table.Unsettled()
-	terms.ShortOfMemory = b.limits.shortOfMemory
+	terms.ShortOfMemory, terms.NoNewKeys = b.limits.shortOfMemory, b.limits.noNewKeys
 	terms.BlockedFree = b.limits.blocked - b.table.Parked()
 	b.picker.Begin(b.table, b, &terms, &b.turns)
 	return &b.picker

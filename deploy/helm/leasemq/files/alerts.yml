@@ -83,7 +83,7 @@ groups:
         expr: increase(leasemq_pops_held_for_memory_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} holds new jobs back, because the retrying jobs of a group fill their share of its memory."
+          summary: "{{ $labels.instance }} holds new jobs back, because the retrying jobs or waiting keys of a group fill their share of its memory."
           command: leasemq top
           runbook: docs/monitoring.md#the-broker-is-short-of-memory
       - alert: LeasemqStateLarge
