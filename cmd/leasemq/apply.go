@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -229,26 +230,27 @@ The file omits the rules of groups that come from defaults, profiles or workers,
 'leasemq apply'. It includes the schedules of tasks, which then override those in the code.
 
 The broker keeps only hashes of a filter's tags. If their names cannot be found (see 'leasemq group filter --help'), the
-binding is left out with a warning.`,
+command prints the file without that binding, and exits with 1. The action log has the names of only the first 100 filters
+that one 'leasemq apply' has set, so keep the file that you have applied.`,
 		Example: "  leasemq export > queues.yaml",
 		Args:    noArguments,
 		RunE: a.connects(func(ctx context.Context, c *client.Client, _ []string) error {
-			text, warnings, err := manifest.Export(ctx, a.manifestBroker(c), tagFinder(c))
-			if err != nil {
-				return err
+			text, warnings, failure := manifest.Export(ctx, a.manifestBroker(c), tagFinder(c))
+			if failure != nil && !errors.Is(failure, manifest.ErrIncomplete) {
+				return failure
 			}
 			for _, warning := range warnings {
 				a.note("leasemq: %s", warning)
 			}
 			if !a.json() {
-				_, err = a.stdout.Write(text)
-				return err
+				_, err := a.stdout.Write(text)
+				return cmp.Or(err, failure)
 			}
 			document, err := manifest.Decode(text)
 			if err != nil {
 				return err
 			}
-			return jsonTo(a.stdout, document)
+			return cmp.Or(jsonTo(a.stdout, document), failure)
 		}),
 	}
 }

@@ -387,14 +387,14 @@ func TestApplyReadsALargeExport(t *testing.T) {
 	})
 }
 
-func TestExportLeavesOutAFilterWhoseTagsAreUnknown(t *testing.T) {
+func TestExportFailsIfTheTagsOfAFilterAreUnknown(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		b := newBroker(t)
 		at(t, b, "x\n", "send", "--topic", "t", "--tag", "seen")
 		at(t, b, "", "pop", "--topic", "t", "--group", "known", "--tag", "seen", "--create", "--until-empty")
 		at(t, b, "", "pop", "--topic", "t", "--group", "unknown", "--tag", "seen,unseen", "--create", "--until-empty")
-		r := at(t, b, "", "export")
-		if strings.Count(r.stdout, "tags: ") != 1 || !strings.Contains(r.stdout, "t: {initial-tags: [seen]}") ||
+		r := leasemq(t, nil, "export", "--addr", b.Addr)
+		if r.code != exitError || strings.Count(r.stdout, "tags: ") != 1 || !strings.Contains(r.stdout, "t: {initial-tags: [seen]}") ||
 			!strings.Contains(r.stderr, "group unknown to topic t is left out") {
 			t.Errorf("got %+v", r)
 		}

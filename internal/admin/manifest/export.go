@@ -21,9 +21,12 @@ import (
 // The broker keeps only hashes of tags.
 type FindTags func(ctx context.Context, group, topic string) (tags []string, unknown int, err error)
 
+// ErrIncomplete means that an export lacks bindings, because the tags of their filters were not found.
+var ErrIncomplete = errors.New("the export is incomplete")
+
 // Export returns a manifest of everything that the user may see, sorted by name. It omits the rules of groups that
 // come from defaults or from workers, because applying it would take them from the workers. The warnings say what is missing from it; they are also
-// comments in the text.
+// comments in the text. With ErrIncomplete, it returns the text and the warnings too.
 func Export(ctx context.Context, b Broker, findTags FindTags) (text []byte, warnings []string, err error) {
 	e := exporter{Broker: b, findTags: findTags}
 	e.line(0, "# Written by 'leasemq export', for 'leasemq apply'.")
@@ -36,7 +39,11 @@ func Export(ctx context.Context, b Broker, findTags FindTags) (text []byte, warn
 	if e.text.Len() > configfile.MaxTreeBytes {
 		e.warn(0, "the file has more than %d MiB; split it into several files for 'leasemq apply'", configfile.MaxTreeBytes>>20)
 	}
-	return e.text.Bytes(), e.warnings, nil
+	if e.numOmitted > 0 {
+		err = fmt.Errorf("%w: the number of missing bindings is %d. Add each to the file with its tags, or name its tags again "+
+			"with 'leasemq group filter GROUP --topic TOPIC --tag TAGS' and repeat the export", ErrIncomplete, e.numOmitted)
+	}
+	return e.text.Bytes(), e.warnings, err
 }
 
 // Decode returns a text that Export has written as maps, lists and scalars, which can be encoded as JSON.
@@ -72,9 +79,10 @@ func valueOf(n node) any {
 
 type exporter struct {
 	Broker
-	findTags FindTags
-	text     bytes.Buffer
-	warnings []string
+	findTags   FindTags
+	text       bytes.Buffer
+	warnings   []string
+	numOmitted int // bindings
 
 	withAllRules bool // see Definitions
 }
@@ -223,6 +231,7 @@ func (e *exporter) writeBinding(ctx context.Context, group, topic string, isOper
 		return fmt.Errorf("reading the filter of group %s on topic %s: %w", group, topic, err)
 	case unknown > 0 || slices.ContainsFunc(tags, func(tag string) bool { return !utf8.ValidString(tag) }):
 		// With some of the tags, or without any, the file would give the group other messages.
+		e.numOmitted++
 		e.warn(3, "the binding of group %s to topic %s is left out, because not all tags of its filter are known by name; "+
 			"see 'leasemq group filter --help'", group, topic)
 	case isLeftToWorkers: // with "tags", the file would later remove those that workers have added
