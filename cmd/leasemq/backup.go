@@ -251,10 +251,14 @@ func (a *app) restore(ctx context.Context, from, data string, options ...backup.
 		return usageError{err}
 	}
 	if errors.Is(err, backup.ErrKnowsSites) {
+		command := "leasemq restore " + shellWord(from) + " --data " + shellWord(data)
+		if from == "-" { // the stream must be sent again
+			command = "zstd -dc FILE | " + command
+		}
 		return usageError{fmt.Errorf("nothing was restored: %w. "+
 			"If the copy replaces the original, which is lost or stopped for good, run: %s --replace-original. "+
 			"If it runs beside the original, as a test system does, run: %[2]s --new-identity",
-			err, "leasemq restore "+shellWord(from)+" --data "+shellWord(data))}
+			err, command)}
 	}
 	if err != nil {
 		return fmt.Errorf("nothing was restored: %w", err)

@@ -101,7 +101,7 @@ func TestRestoreAsksForItsPurposeOnceTheBrokerHasHadAStandby(t *testing.T) {
 		t.Errorf("without a standby: %+v", r)
 	}
 	copyOf(t, b.Addr)
-	if r, _ := restore(); r.code != exitUsage {
+	if r, _ := restore(); r.code != exitUsage || !strings.Contains(r.stderr, "| leasemq restore - --data") {
 		t.Errorf("with a standby in the log: %+v", r)
 	}
 	noError(t, b.Stop(patience)) // this writes a snapshot
