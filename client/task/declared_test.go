@@ -43,6 +43,17 @@ func TestADeployRaisesTheLimitsThatItsTasksNeed(t *testing.T) {
 	})
 }
 
+func TestADeployLowersTheLimitsThatItsTasksNoLongerNeed(t *testing.T) {
+	withBroker(t, func(t *testing.T, b *testBroker) {
+		b.deploy(muxOf(task.New[task.None]("t", task.Retries(30), task.Timeout(48*time.Hour))))()
+		b.deploy(muxOf(task.New[task.None]("t", task.Retries(5), task.Timeout(time.Hour))))
+		time.Sleep(2 * time.Minute)
+		if got := b.rulesOf("tasks"); got.MaxFailures != 25 || got.MaxTotalMs != 24*3_600_000 {
+			t.Errorf("the group allows %d failures and %d ms, want the values of its profile", got.MaxFailures, got.MaxTotalMs)
+		}
+	})
+}
+
 func TestAStoppedCanaryLeavesTheUniqueRuleOfTheRunningVersion(t *testing.T) {
 	withBroker(t, func(t *testing.T, b *testBroker) {
 		charge := task.New[task.None]("charge", task.UniqueFor(24*time.Hour))
