@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -72,7 +73,8 @@ type SubscribeOptions struct {
 
 // Subscribe binds a group to a topic before the group's first pop. From then on the group's backlog is reported, the
 // broker keeps its messages for as long as GroupOptions.Hold says, and ResetGroup, SetFilter and CancelJob work on
-// it. The group starts where GroupOptions.From says.
+// it. The group starts where GroupOptions.From says. If messages since that time may have been deleted, Subscribe logs a
+// warning.
 //
 // Binding fixes the start and the filter, as a first pop does: a consumer's Start is ignored afterwards. As after SetFilter,
 // consumers add no tags to the filter. If the group is already bound with the same tags, created is false. The user needs the
@@ -86,7 +88,40 @@ func (c *Client) Subscribe(ctx context.Context, group, topic string, o Subscribe
 	if err := c.admin(ctx, protocol.OpSubscribe, r.Validate(), &r, &a); err != nil {
 		return false, err
 	}
+	if a.DeletedBeforeMs != 0 {
+		warnOfDeletedStart(c.link.log, a.DeletedBeforeMs, "group", group, "topic", topic)
+	}
 	return a.Created, nil
+}
+
+func warnOfDeletedStart(log *slog.Logger, deletedBeforeMs uint64, attributes ...any) {
+	log.Warn("the group may miss messages since its start time, because old messages of the topic have been deleted",
+		append(attributes, "deleted_before", protocol.TextOfMoment(deletedBeforeMs))...)
+}
+
+// startOutcome handles the push START_OUTCOME. Only the first push to a run or a session counts, because the broker repeats
+// it after a restart or for a new session, when the group is bound.
+func (c *Client) startOutcome(m protocol.StartOutcome) {
+	c.mu.Lock()
+	s := c.sessions[m.Session]
+	c.mu.Unlock()
+	if s == nil {
+		return
+	}
+	_, isRepeated := s.startedTopics.LoadOrStore(m.Topic, true)
+	log := c.link.log.With("group", s.group, "topic", m.Topic)
+	if run := s.run.Load(); run != nil {
+		log, isRepeated = run.log, run.hasStartOutcome.Swap(true)
+	} else if run := s.assignedRun.Load(); run != nil {
+		log, isRepeated = run.log, run.hasStartOutcome.Swap(true)
+	}
+	switch {
+	case isRepeated:
+	case m.Ignored:
+		log.Warn("StartAt has no effect, because the group already reads the topic; leasemq group reset moves the group")
+	case m.DeletedBeforeMs != 0:
+		warnOfDeletedStart(log, m.DeletedBeforeMs)
+	}
 }
 
 // FilterOptions configure Client.SetFilter.
@@ -180,6 +215,10 @@ type ResetQueue struct {
 	// SuspendedKept and SuspendedEnded count the open jobs that are or have been suspended. Only a reset to the
 	// latest position ends them, and they are then part of Passed.
 	SuspendedKept, SuspendedEnded uint64
+
+	// DeletedBefore is zero unless the reset goes to a time since which messages of the topic may have been deleted. The
+	// topic is then complete only from DeletedBefore on.
+	DeletedBefore time.Time
 }
 
 // ResetGroup moves a group to another position. Consumers can keep running. Handlers whose leases end are cancelled
@@ -222,12 +261,18 @@ func (c *Client) ResetGroup(ctx context.Context, group string, to Position, o Re
 		if err := c.admin(ctx, protocol.OpResetGroup, r.Validate(), &r, &a); err != nil {
 			return list, err
 		}
+		var deletedBefore time.Time
+		if a.DeletedBeforeMs != 0 {
+			deletedBefore = time.UnixMilli(int64(a.DeletedBeforeMs))
+		}
 		for i, x := range a.Rows {
 			var s protocol.ResetSuspended
 			if i < len(a.Suspended) {
 				s = a.Suspended[i]
 			}
-			list = append(list, ResetQueue{topic, int(x.Queue), x.Before, x.Next, x.Again, x.Passed, x.Leased, x.Dead, s.Kept, s.Ended})
+			list = append(list, ResetQueue{
+				topic, int(x.Queue), x.Before, x.Next, x.Again, x.Passed, x.Leased, x.Dead, s.Kept, s.Ended, deletedBefore,
+			})
 		}
 	}
 	return list, err

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/leasemq/leasemq/internal/system/logline"
@@ -86,6 +87,8 @@ type assignedRun struct {
 	call  Handler
 	log   *slog.Logger
 	lines *logline.Handler
+
+	hasStartOutcome atomic.Bool // see Client.startOutcome
 
 	baseCtx      context.Context // has the values of the caller's context, but is never cancelled
 	others       sync.WaitGroup  // goroutines that exit with their session or queue

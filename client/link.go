@@ -53,6 +53,7 @@ type link struct {
 	onCancelled       func(protocol.Cancelled)
 	onLeaseChanged    func(protocol.LeaseChanged)
 	onJobWaited       func(protocol.JobWaited)
+	onStartOutcome    func(protocol.StartOutcome)
 	onFilterDiffers   func(protocol.FilterDiffers)
 	onGroupByKey      func(protocol.GroupByKey)
 	onPrefetchRevoked func(protocol.PrefetchRevoked)
@@ -134,7 +135,7 @@ func newLink(ctx context.Context, addrs []string, lookupHost lookupFunc, opts Op
 	l := &link{
 		addr: strings.Join(addrs, ","), addrs: addrs,
 		opts: opts, stopped: make(chan struct{}), pending: make(map[uint64]*call),
-		onPrefetchRevoked: owner.prefetchRevoked, onJobWaited: owner.jobWaited,
+		onPrefetchRevoked: owner.prefetchRevoked, onJobWaited: owner.jobWaited, onStartOutcome: owner.startOutcome,
 		onSessionEnded: owner.sessionEnded, onCancelled: owner.messageCancelled, onLeaseChanged: owner.leaseChanged, onFilterDiffers: owner.filterDiffers, onGroupByKey: owner.groupByKey, onQueuesChanged: owner.queuesChanged, onRestart: owner.brokerRestarted, onOutage: owner.noteOutage,
 		onConnectionLost: owner.connectionLost, onConnected: owner.greeted,
 		lookups: make(chan struct{}, protocol.MaxLookups), jobLookups: make(chan struct{}, protocol.MaxJobLookups),

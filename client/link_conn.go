@@ -303,6 +303,8 @@ func (c *conn) push(h protocol.Header, body []byte) {
 		pushed(body, c.link.onJobWaited)
 	case protocol.OpFilterDiffers:
 		pushed(body, c.link.onFilterDiffers)
+	case protocol.OpStartOutcome:
+		pushed(body, c.link.onStartOutcome)
 	case protocol.OpQueuesChanged:
 		pushed(body, c.link.onQueuesChanged)
 	case protocol.OpGroupByKey:

@@ -106,6 +106,7 @@ type Session struct {
 	ownedByConsumer  bool                        // see RegisterOptions
 	run              atomic.Pointer[consumerRun] // the Run that uses the session, or nil
 	assignedRun      atomic.Pointer[assignedRun] // the RunAssigned that uses the session, or nil
+	startedTopics    sync.Map                    // the topics for which the broker has pushed START_OUTCOME
 	handling         atomic.Int32                // the number of running handlers in RunAssigned
 	handledAt        atomic.Int64                // their latest start or progress, in ns since 1970
 	downtimeNs       atomic.Int64                // see downtime; in ns

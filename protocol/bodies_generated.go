@@ -4199,7 +4199,7 @@ func (m *ResetGroupAnswer) Append(dst []byte) []byte {
 		dst = appendU64(dst, x.Leased)
 		dst = appendU64(dst, x.Dead)
 	}
-	if len(m.Suspended) == 0 {
+	if len(m.Suspended) == 0 && m.DeletedBeforeMs == 0 {
 		return dst
 	}
 	dst = appendCount(dst, len(m.Suspended))
@@ -4208,6 +4208,10 @@ func (m *ResetGroupAnswer) Append(dst []byte) []byte {
 		dst = appendU64(dst, x.Kept)
 		dst = appendU64(dst, x.Ended)
 	}
+	if m.DeletedBeforeMs == 0 {
+		return dst
+	}
+	dst = appendU64(dst, m.DeletedBeforeMs)
 	return dst
 }
 
@@ -4237,8 +4241,17 @@ func (m *ResetGroupAnswer) Decode(b []byte) error {
 			x.Kept = r.u64("kept")
 			x.Ended = r.u64("ended")
 		}
-		if len(m.Suspended) == 0 {
+		r.list = ""
+		if len(m.Suspended) == 0 && len(r.b) == 0 {
 			r.fail(Invalid, "suspended", 0, "is present but empty")
+		}
+	}
+	if len(r.b) == 0 {
+		m.DeletedBeforeMs = 0
+	} else {
+		m.DeletedBeforeMs = r.u64("deleted before ms")
+		if m.DeletedBeforeMs == 0 {
+			r.fail(Invalid, "deleted before ms", 0, "is present but zero")
 		}
 	}
 	return r.done()
@@ -4821,6 +4834,25 @@ func (m *SignalRequest) Decode(b []byte) error {
 }
 
 // Append appends the encoded body to dst.
+func (m *StartOutcome) Append(dst []byte) []byte {
+	dst = appendU64(dst, m.Session)
+	dst = appendU64(dst, m.DeletedBeforeMs)
+	dst = appendBool(dst, m.Ignored)
+	dst = appendShort(dst, m.Topic)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *StartOutcome) Decode(b []byte) error {
+	r := reader{b: b, body: "START_OUTCOME push"}
+	m.Session = r.u64("session")
+	m.DeletedBeforeMs = r.u64("deleted before ms")
+	m.Ignored = r.bool("ignored")
+	r.text("topic", MaxWireNameBytes, &m.Topic)
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
 func (m *StatsAnswer) Append(dst []byte) []byte {
 	dst = appendCount(dst, len(m.Stats))
 	for i := range m.Stats {
@@ -4912,6 +4944,10 @@ func (m *StepRequest) Decode(b []byte) error {
 // Append appends the encoded body to dst.
 func (m *SubscribeAnswer) Append(dst []byte) []byte {
 	dst = appendBool(dst, m.Created)
+	if m.DeletedBeforeMs == 0 {
+		return dst
+	}
+	dst = appendU64(dst, m.DeletedBeforeMs)
 	return dst
 }
 
@@ -4919,6 +4955,14 @@ func (m *SubscribeAnswer) Append(dst []byte) []byte {
 func (m *SubscribeAnswer) Decode(b []byte) error {
 	r := reader{b: b, body: "SUBSCRIBE answer"}
 	m.Created = r.bool("created")
+	if len(r.b) == 0 {
+		m.DeletedBeforeMs = 0
+	} else {
+		m.DeletedBeforeMs = r.u64("deleted before ms")
+		if m.DeletedBeforeMs == 0 {
+			r.fail(Invalid, "deleted before ms", 0, "is present but zero")
+		}
+	}
 	return r.done()
 }
 

@@ -153,6 +153,8 @@ const (
 	// OpJobWaited is pushed when a session of the connection gets a job that has waited after interruptions (body:
 	// JobWaited).
 	OpJobWaited Opcode = 0x88
+	// OpStartOutcome is pushed when a session of the connection reads a topic with a start time (body: StartOutcome).
+	OpStartOutcome Opcode = 0x89
 	// OpGoodbye is the last frame of a connection that the broker closes: the status of its header and
 	// the text of its body (ErrorBody) say why.
 	OpGoodbye Opcode = 0x8f

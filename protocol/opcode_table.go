@@ -163,6 +163,7 @@ var opcodeTable = [256]opcodeRow{
 	OpGroupByKey:      {name: "GROUP_BY_KEY", feature: FeatureGroupByKey},
 	OpPrefetchRevoked: {name: "PREFETCH_REVOKED", feature: FeaturePrefetchRevoked},
 	OpJobWaited:       {name: "JOB_WAITED", feature: FeatureLeaving},
+	OpStartOutcome:    {name: "START_OUTCOME"},
 	OpGoodbye:         {name: "GOODBYE"},
 }
 

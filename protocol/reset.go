@@ -42,11 +42,13 @@ type ResetQueue struct {
 
 // ResetGroupAnswer has a row for each requested queue.
 //
-//wire:layout "RESET_GROUP answer" Rows Suspended:optional
+//wire:layout "RESET_GROUP answer" Rows Suspended:placeholder DeletedBeforeMs:optional
 type ResetGroupAnswer struct {
 	Rows []ResetQueue
 	// Suspended has an entry for each row if any count is not zero; only with FeatureStepRecovery.
 	Suspended []ResetSuspended
+	// DeletedBeforeMs is as in StartOutcome, for a reset to a time; only from version 3.
+	DeletedBeforeMs uint64
 }
 
 // ResetSuspended counts the open jobs that are or have been suspended.

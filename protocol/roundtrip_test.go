@@ -31,7 +31,7 @@ func bodies() []Body {
 		&ListOpenRequest{}, &ListOpenAnswer{}, &ChangeOpenRequest{},
 		&CancelRequest{}, &CancelAnswer{}, &Cancelled{},
 		&ResetGroupRequest{}, &ResetGroupAnswer{}, &SetFilterRequest{}, &SetFilterAnswer{}, &FilterDiffers{},
-		&SubscribeRequest{}, &SubscribeAnswer{}, &ListFailuresAnswer{}, &FindDelayedRequest{}, &KeyQueuesAnswer{},
+		&SubscribeRequest{}, &SubscribeAnswer{}, &StartOutcome{}, &ListFailuresAnswer{}, &FindDelayedRequest{}, &KeyQueuesAnswer{},
 		&ListLeasesRequest{}, &ListLeasesAnswer{}, &ChangeLeaseRequest{}, &ChangeLeaseAnswer{}, &LeaseChanged{},
 		&ListHiddenAnswer{},
 		&DeclareTasksRequest{}, &ListTasksRequest{}, &ListTasksAnswer{},

@@ -771,6 +771,11 @@ func vectors() []vector {
 		answer("PREPARE_STOP", OpPrepareStop, nil),
 		request("SUBSCRIBE", OpSubscribe, &SubscribeRequest{Group: "billing", Topic: "orders", Tags: []string{"new", "paid"}}),
 		answer("SUBSCRIBE", OpSubscribe, &SubscribeAnswer{Created: true}),
+		answer("SUBSCRIBE", OpSubscribe, &SubscribeAnswer{Created: true, DeletedBeforeMs: 1_800_000_000_000}).of("deleted messages"),
+		answer("RESET_GROUP", OpResetGroup, &ResetGroupAnswer{
+			Rows: []ResetQueue{{Before: 50, Next: 41, Again: 9}}, Suspended: []ResetSuspended{{Kept: 1}},
+			DeletedBeforeMs: 1_800_000_000_000,
+		}).of("STEP_RECOVERY").of("deleted messages"),
 		request("LIST_FAILURES", OpListFailures, nil),
 		answer("LIST_FAILURES", OpListFailures, &ListFailuresAnswer{Groups: []GroupFailures{{Total: 4711, LastMinute: 600, Name: "billing"}}}),
 		request("PUT_USER", OpPutUser, &PutUserRequest{Create: true, SetSecret: true, SetRights: true, Name: "shop", Secret: UserSecret{
@@ -823,6 +828,7 @@ func vectors() []vector {
 		push("SESSION_ENDED", OpSessionEnded, &SessionEnded{Session: session, Reason: ReasonSessionFenced}),
 		push("CANCELLED", OpCancelled, &Cancelled{Session: session, Token: 5<<32 | 17, Queue: 5, Offset: 41, Topic: "orders"}),
 		push("LEASE_CHANGED", OpLeaseChanged, &LeaseChanged{Session: session, Token: 5<<32 | 17, Queue: 5, Offset: 41, Ordinal: 3, ExtendMs: 600_000, LeftMs: 648_000, Topic: "orders"}),
+		push("START_OUTCOME", OpStartOutcome, &StartOutcome{Session: session, DeletedBeforeMs: 1_800_000_000_000, Topic: "orders"}),
 		push("FILTER_DIFFERS", OpFilterDiffers, &FilterDiffers{Session: session, Topic: "orders"}),
 		push("QUEUES_CHANGED", OpQueuesChanged, &QueuesChanged{Session: session, GroupVersion: 13, Topic: "orders"}),
 		push("GROUP_BY_KEY", OpGroupByKey, &GroupByKey{Session: session}),

@@ -109,7 +109,7 @@ func withoutNotes(o client.Options) client.Options {
 }
 
 // identityNotes is the client's log in a command that has none. It prints only the warnings about the choice of a
-// cluster, which are those that name an identity.
+// cluster, which are those that name an identity, and about a start time whose messages have been deleted.
 type identityNotes struct {
 	slog.Handler
 	app *app
@@ -126,6 +126,10 @@ func (n identityNotes) Handle(_ context.Context, r slog.Record) error {
 	}
 	if identity := values["identity"]; identity != "" {
 		n.app.note("leasemq: %s: %s at %s", r.Message, identity, values["broker"])
+	}
+	if before := values["deleted_before"]; before != "" {
+		n.app.note("leasemq: group %s may miss messages since its start time, because the broker has deleted messages of %s before %s",
+			values["group"], values["topic"], before)
 	}
 	return nil
 }

@@ -120,6 +120,8 @@ type resetLine struct {
 
 	SuspendedKept  uint64 `json:"suspended_kept"`
 	SuspendedEnded uint64 `json:"suspended_ended"` // part of Passed
+
+	deleted string // see summary.DeletedMessages
 }
 
 type resetQueue struct {
@@ -134,10 +136,13 @@ type resetQueue struct {
 
 	SuspendedKept  uint64 `json:"suspended_kept"`
 	SuspendedEnded uint64 `json:"suspended_ended"`
+
+	DeletedBefore time.Time `json:"deleted_before,omitzero"`
 }
 
 func resetLineOf(group string, f *resetFlags, list []client.ResetQueue) *resetLine {
 	r := &resetLine{Group: group, To: f.to.at.String(), DryRun: f.options.DryRun, Binds: f.binds}
+	r.deleted = summary.DeletedMessages(list)
 	r.Queues = make([]resetQueue, 0, len(list))
 	for _, x := range list {
 		r.Again += x.Again
@@ -169,6 +174,9 @@ func (r *resetLine) words() string {
 	}
 	if r.Binds != "" {
 		text += "; this binds the group to topic " + r.Binds
+	}
+	if r.deleted != "" {
+		text += "; " + r.deleted
 	}
 	return text
 }

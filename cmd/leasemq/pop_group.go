@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/admin/summary"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
@@ -20,6 +22,7 @@ import (
 type popGroup struct {
 	exists, isProvisional, readsTopic bool
 	numMissed                         uint64 // messages of the topic that were deleted before the group had finished them
+	fromMs                            uint64 // the rule --from
 }
 
 // register opens the session of pop, and creates the group if it is missing.
@@ -55,8 +58,27 @@ func (a *app) register(ctx context.Context, c *client.Client, f *popFlags) (*cli
 	a.noteFirstUse(missing, err)
 	if err == nil {
 		a.noteProvisional(ctx, c, f, g)
+		a.noteStart(ctx, c, f, g)
 	}
 	return s, err
+}
+
+// noteStart warns if the group will not start where it should. The broker's push about that could arrive after the
+// command has closed its session.
+func (a *app) noteStart(ctx context.Context, c *client.Client, f *popFlags, g popGroup) {
+	start := f.from.time
+	if f.from.typed == "" && g.fromMs != 0 {
+		start = time.UnixMilli(int64(g.fromMs))
+	}
+	switch {
+	case g.readsTopic && f.from.typed != "":
+		a.note("leasemq: --from has no effect, because group %s already reads topic %s; use leasemq group reset", f.group, f.topic)
+	case !g.readsTopic && !start.IsZero():
+		list, _ := c.ResetGroup(ctx, f.group, client.At(start), client.ResetOptions{Topic: f.topic, DryRun: true}) // the pop reports errors
+		if warning := summary.DeletedMessages(list); warning != "" {
+			a.note("leasemq: group %s starts at %s; %s", f.group, client.At(start), warning)
+		}
+	}
 }
 
 func fetchPopGroup(ctx context.Context, c *client.Client, f *popFlags) (popGroup, error) {
@@ -67,7 +89,7 @@ func fetchPopGroup(ctx context.Context, c *client.Client, f *popFlags) (popGroup
 	if err != nil {
 		return popGroup{}, err
 	}
-	g := popGroup{exists: true}
+	g := popGroup{exists: true, fromMs: info.Rules.From}
 	for _, cursor := range info.Cursors {
 		if cursor.Topic == f.topic {
 			g.readsTopic = true

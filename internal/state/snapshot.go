@@ -43,7 +43,7 @@ type View struct {
 // Freeze returns a view of the state, which is valid until Thaw. It copies only page tables; a page is copied when the
 // state next changes it.
 func (st *State) Freeze() *View {
-	v := &View{topics: st.Topics.freeze(), sessions: st.Sessions.Freeze(), leases: st.Leases.Freeze(), stored: st.Stored.Freeze(), delayed: st.Delayed.Freeze()}
+	v := &View{topics: st.Topics.freeze(st.Format()), sessions: st.Sessions.Freeze(), leases: st.Leases.Freeze(), stored: st.Stored.Freeze(), delayed: st.Delayed.Freeze()}
 	v.state = codec.StateRow{
 		LogStart: st.Topics.logStart, NextTopic: st.Topics.nextID, NextGroup: v.sessions.NextGroup,
 		NextSub: v.leases.NextSub, LastSession: v.sessions.LastSession,

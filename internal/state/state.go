@@ -323,6 +323,7 @@ func (st *State) StartEpoch(h *codec.Header) {
 }
 
 func (st *State) applyTopic(h *codec.Header, r *codec.Topic) {
+	stored := st.Topics.messages
 	slot, ok := st.Topics.apply(r)
 	if !ok {
 		return
@@ -331,6 +332,9 @@ func (st *State) applyTopic(h *codec.Header, r *codec.Topic) {
 	case codec.OpUpdate:
 		st.Leases.GrowTopic(r.ID, int(r.Queues))
 	case codec.OpPurge:
+		if st.Topics.messages < stored {
+			st.Topics.slab.Mut(slot).RemovedMs = h.WallMs
+		}
 		st.Stored.DropTopic(r.ID)
 		st.Delayed.EmptyTopic(r.ID, h.Position)
 		st.Leases.Renew(r.ID, st.Topics.nextOffsets(slot))

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -30,8 +31,12 @@ func (x *Topic) LevelQueues() uint16 {
 const (
 	ruleKeyQueues   = 200 // Topic.KeyQueues
 	ruleReadUpTo    = 201 // Topic.ReadUpTo; since format version 14
-	rulesOnlyOnDisk = 2
+	ruleRemovedMs   = 202 // Topic.RemovedMs; only in snapshots
+	rulesOnlyOnDisk = 3
 )
+
+// removedMsFormat is the first format version whose snapshots have ruleRemovedMs.
+const removedMsFormat = 16
 
 func storedRules(rules protocol.TopicRules, keyQueues uint16, readUpTo uint64) (list []codec.Rule) {
 	for _, x := range rules.Values() {
@@ -78,6 +83,13 @@ func (st *State) trim(h *codec.Header, slot uint32, r *codec.TopicRules) {
 		})
 	}
 	x := st.Topics.slab.Mut(slot)
+	if st.Topics.messages < removed {
+		untilMs := h.WallMs
+		if x.Rules.MaxBytes == 0 { // only their age can have removed them
+			untilMs -= int64(x.Rules.MaxAgeMs)
+		}
+		x.RemovedMs = max(x.RemovedMs, untilMs)
+	}
 	x.Removed += removed - st.Topics.messages
 	x.Dropped += st.Leases.Dropped() - dropped
 }
@@ -102,6 +114,8 @@ func (t *Topics) setRules(slot uint32, list []codec.Rule) error {
 			keyQueues = x.Value
 		case x.Number == ruleReadUpTo:
 			readUpTo = x.Value
+		case x.Number == ruleRemovedMs:
+			t.slab.Mut(slot).RemovedMs = int64(x.Value)
 		default:
 			return fmt.Errorf("topic rule %d is not known to this version", x.Number)
 		}
@@ -127,6 +141,16 @@ func (x *Topic) rulesRow() *codec.TopicRulesRow {
 		return nil
 	}
 	return &codec.TopicRulesRow{ID: x.ID, Removed: x.Removed, Dropped: x.Dropped, Rules: storedRules(x.Rules, x.KeyQueues, x.ReadUpTo)}
+}
+
+// withRemovedMs adds Topic.RemovedMs to a result of rulesRow.
+func (x *Topic) withRemovedMs(row *codec.TopicRulesRow) *codec.TopicRulesRow {
+	if x.RemovedMs == 0 {
+		return row
+	}
+	row = cmp.Or(row, &codec.TopicRulesRow{ID: x.ID})
+	row.Rules = append(row.Rules, codec.Rule{Number: ruleRemovedMs, InForce: true, Value: uint64(x.RemovedMs)})
+	return row
 }
 
 func (t *Topics) loadRules(r *codec.TopicRulesRow) error {

@@ -21,10 +21,11 @@ type topicsView struct {
 	copies *slab.Slab[newestCopy]
 
 	uniqueRules uniqueRules
+	format      uint32 // see State.Format
 }
 
-func (t *Topics) freeze() topicsView {
-	return topicsView{t.slab.Freeze(), t.queues.Freeze(), t.copies.Freeze(), t.uniqueRules.copy()}
+func (t *Topics) freeze(format uint32) topicsView {
+	return topicsView{t.slab.Freeze(), t.queues.Freeze(), t.copies.Freeze(), t.uniqueRules.copy(), format}
 }
 
 func (t *Topics) thaw() {
@@ -43,7 +44,11 @@ func (v *topicsView) rows(emit Emit) error {
 			byID[x.ID] = &codec.TopicRow{
 				ID: x.ID, UniqueKeyMs: x.UniqueKeyMs, Name: x.name[:x.nameLen], Queues: make([]codec.QueueRange, x.Queues),
 			}
-			if row := x.rulesRow(); row != nil {
+			row := x.rulesRow()
+			if v.format == 0 || v.format >= removedMsFormat {
+				row = x.withRemovedMs(row)
+			}
+			if row != nil {
 				rules[x.ID] = row
 			}
 		}

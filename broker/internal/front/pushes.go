@@ -101,7 +101,7 @@ func (fr *Front) Push(feature uint64, code protocol.Opcode, pushes ...request.Pu
 	fr.onEachLoop(func(l *Loop, gate uint64) {
 		for _, p := range pushes {
 			for c := l.sessionConns[p.Session]; c != nil; c = c.sessions[p.Session].older {
-				if c.pops.Features&feature != 0 {
+				if c.pops.Features&feature != 0 || feature == 0 && c.pops.Version >= 3 { // new pushes have no feature
 					l.push(c, code, p.Body, gate)
 				}
 			}

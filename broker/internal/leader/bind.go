@@ -53,11 +53,11 @@ func (sb *subscriptions) mayBind(o *request.Request, topic string) bool {
 
 // findStarts returns the offsets at which the group's first pop would start. It may read the log, so a worker calls it
 // without the lock.
-func (sb *subscriptions) findStarts(b *binding) ([]uint64, error) {
+func (sb *subscriptions) findStarts(b *binding) (foundStart, error) {
 	if b.starts != nil {
-		return b.starts, nil
+		return foundStart{offsets: b.starts}, nil
 	}
-	return sb.SearchTime(b.topic, b.spans, b.fromMs)
+	return sb.searchTime(b.topic, b.spans, b.fromMs)
 }
 
 // fitStarts adjusts start offsets that were found without the lock to the queues that the topic has now.
@@ -77,20 +77,24 @@ func (sb *subscriptions) handleSubscribe(o *request.Request, r *protocol.Subscri
 	if !ok || !bound && !sb.mayBind(o, r.Topic) {
 		return
 	}
+	version := o.Version
 	o.Lookup(&sb.FindWorkers, func() (_ protocol.Body, err error) {
-		var starts []uint64
+		var start foundStart
 		if !bound {
-			if starts, err = sb.findStarts(&b); err != nil {
+			if start, err = sb.findStarts(&b); err != nil {
 				return nil, err
 			}
 		}
-		return sb.bindGroup(&b, filterHashes(r.Tags), starts)
+		if version < 3 {
+			start.deletedBeforeMs = 0
+		}
+		return sb.bindGroup(&b, filterHashes(r.Tags), start)
 	})
 }
 
 // bindGroup completes SUBSCRIBE once the start offsets are known. A pop may have bound the group in the meantime. It
 // takes the lock.
-func (sb *subscriptions) bindGroup(b *binding, filter, starts []uint64) (protocol.Body, error) {
+func (sb *subscriptions) bindGroup(b *binding, filter []uint64, start foundStart) (protocol.Body, error) {
 	if err := sb.Ctx.Err(); err != nil { // the search was cut short
 		return nil, err
 	}
@@ -109,8 +113,8 @@ func (sb *subscriptions) bindGroup(b *binding, filter, starts []uint64) (protoco
 		}
 		return &protocol.SubscribeAnswer{}, nil
 	}
-	err = sb.bind(b.group, topicSlot, filter, sb.fitStarts(starts, topicSlot))
-	return &protocol.SubscribeAnswer{Created: true}, err
+	err = sb.bind(b.group, topicSlot, filter, sb.fitStarts(start.offsets, topicSlot))
+	return &protocol.SubscribeAnswer{Created: true, DeletedBeforeMs: start.deletedBeforeMs}, err
 }
 
 // recheckBinding returns the slot of the topic, or an error if the group or the topic was deleted since bindingOf.

@@ -36,16 +36,16 @@ func (sb *subscriptions) joinTopic(o *request.Request, r *protocol.JoinTopicRequ
 		if starts = sb.pops.startsOf(at, topicSlot); starts == nil {
 			spans := sb.SpansOf(topicSlot)
 			o.Lookup(&sb.FindWorkers, func() (protocol.Body, error) {
-				starts, err := sb.SearchTime(topic, spans, at.ms)
+				start, err := sb.searchTime(topic, spans, at.ms)
 				if err != nil {
 					return nil, err
 				}
-				return sb.joinAt(r, topic, starts)
+				return sb.joinAt(r, topic, &start)
 			})
 			return
 		}
 	}
-	a, err := sb.join(&s, r, topicSlot, starts)
+	a, err := sb.join(&s, r, topicSlot, &foundStart{offsets: starts})
 	if !o.Refused(err) {
 		o.Reply(a)
 	}
@@ -53,7 +53,7 @@ func (sb *subscriptions) joinTopic(o *request.Request, r *protocol.JoinTopicRequ
 
 // joinAt completes joinTopic on a worker that has searched the log for the start offsets. It takes the lock.
 func (sb *subscriptions) joinAt(
-	r *protocol.JoinTopicRequest, topic uint32, starts []uint64,
+	r *protocol.JoinTopicRequest, topic uint32, start *foundStart,
 ) (a protocol.Body, err error) {
 	if err := sb.Ctx.Err(); err != nil { // the search was cut short
 		return nil, err
@@ -67,17 +67,17 @@ func (sb *subscriptions) joinAt(
 		if !there {
 			return errTopicDeleted
 		}
-		a, err = sb.join(&s, r, topicSlot, starts)
+		a, err = sb.join(&s, r, topicSlot, start)
 		return err
 	})
 	return a, err
 }
 
-// join makes a session a member of a share, and creates the subscription at starts if there is none.
+// join makes a session a member of a share, and creates the subscription at start if there is none.
 func (sb *subscriptions) join(
-	s *heartbeat.Session, r *protocol.JoinTopicRequest, topicSlot uint32, starts []uint64,
+	s *heartbeat.Session, r *protocol.JoinTopicRequest, topicSlot uint32, start *foundStart,
 ) (*protocol.JoinTopicAnswer, error) {
-	sub, err := sb.open(s.Slot, s.Group, topicSlot, filterHashes(r.FilterTags), starts)
+	sub, err := sb.open(s.Slot, s.Group, topicSlot, filterHashes(r.FilterTags), r.Start == protocol.StartTime, start)
 	if err != nil {
 		return nil, err
 	}

@@ -34,21 +34,14 @@ func (ad *admin) resetGroup(o *request.Request, r *protocol.ResetGroupRequest) {
 	case bound && o.Refused(ad.Tx.Admit(ad.subs.resetNeed(sub.Slot))), !bound && !ad.subs.mayBind(o, r.Topic):
 		return
 	}
-	features := o.Features
+	features, version := o.Features, o.Version
 	o.Lookup(&ad.FindWorkers, func() (protocol.Body, error) {
-		var starts []uint64
+		var start foundStart
+		var a *protocol.ResetGroupAnswer
 		if r.To == protocol.ResetToTime {
-			ms, err := ad.PastMs(r.At)
-			if err != nil {
+			var err error
+			if start, err = ad.searchResetTime(r, &b, &sub, bound); err != nil {
 				return nil, err
-			}
-			if starts, err = ad.SearchTime(b.topic, b.spans, ms); err != nil {
-				return nil, err
-			}
-			for q, span := range b.spans {
-				if bound && (len(r.Queues) == 0 || slices.Contains(r.Queues, uint16(q))) {
-					starts[q] = ad.SearchCopies(&sub, uint16(q), span.Begin, starts[q], ms)
-				}
 			}
 		}
 		if !bound {
@@ -56,21 +49,54 @@ func (ad *admin) resetGroup(o *request.Request, r *protocol.ResetGroupRequest) {
 			if err != nil {
 				return nil, err
 			}
-			a, subID, err := ad.subs.bindAtReset(r, &b, usual, starts)
-			if sub.ID = subID; subID == 0 {
-				return a, err
+			if a, sub.ID, err = ad.subs.bindAtReset(r, &b, usual.offsets, start.offsets); err != nil {
+				return nil, err
 			}
 		}
-		if !r.DryRun {
-			ad.copier.Flush(func() []uint32 { return ad.State.Leases.SubsOf(b.topic) })
+		if a == nil {
+			if !r.DryRun {
+				ad.copier.Flush(func() []uint32 { return ad.State.Leases.SubsOf(b.topic) })
+			}
+			var err error
+			if a, err = ad.moveGroup(r, sub.ID, start.offsets, features); err != nil {
+				return nil, err
+			}
 		}
-		return ad.moveGroup(r, sub.ID, starts, features)
+		if version >= 3 {
+			a.DeletedBeforeMs = start.deletedBeforeMs
+		}
+		return a, nil
 	})
+}
+
+// searchResetTime finds the offsets of a reset to a time. It reads the log, so a worker calls it without the lock.
+func (ad *admin) searchResetTime(r *protocol.ResetGroupRequest, b *binding, sub *lease.Sub, bound bool) (foundStart, error) {
+	ms, err := ad.PastMs(r.At)
+	if err != nil {
+		return foundStart{}, err
+	}
+	starts, err := ad.SearchTime(b.topic, b.spans, ms)
+	if err != nil {
+		return foundStart{}, err
+	}
+	spans := make([]node.QueueSpan, len(b.spans)) // the other queues stay empty
+	for q, span := range b.spans {
+		if len(r.Queues) > 0 && !slices.Contains(r.Queues, uint16(q)) {
+			continue
+		}
+		spans[q] = span
+		if bound {
+			starts[q] = ad.SearchCopies(sub, uint16(q), span.Begin, starts[q], ms)
+		}
+	}
+	return foundStart{starts, ad.DeletedBefore(b.topic, spans, starts, ms)}, nil
 }
 
 // moveGroup decides a reset and, unless it is a dry run, appends it. starts are the offsets of the requested time. It
 // takes the lock.
-func (ad *admin) moveGroup(r *protocol.ResetGroupRequest, subID uint32, starts []uint64, features uint64) (protocol.Body, error) {
+func (ad *admin) moveGroup(
+	r *protocol.ResetGroupRequest, subID uint32, starts []uint64, features uint64,
+) (*protocol.ResetGroupAnswer, error) {
 	if err := ad.Ctx.Err(); err != nil { // the search was cut short
 		return nil, err
 	}

@@ -1,10 +1,12 @@
 package leader
 
 import (
+	"slices"
 	"time"
 
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/internal/storage/journal"
+	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -37,13 +39,45 @@ func (ps *pops) startsOf(at subscriptionStart, topicSlot uint32) (starts []uint6
 		switch {
 		case at.ms == 0 && !at.latest:
 			starts[i] = 0 // includes the copies below q.Begin, if the group inherits them
-		case at.latest, q.Begin == q.Next, at.ms > ps.StampMs():
+		case at.latest, q.Next == 0, at.ms > ps.StampMs():
 			starts[i] = q.Next
 		default:
 			return nil
 		}
 	}
 	return starts
+}
+
+// foundStart is where a new subscription starts.
+type foundStart struct {
+	offsets         []uint64
+	deletedBeforeMs uint64 // see protocol.StartOutcome
+}
+
+// searchTime finds the start at a time on the delay clock. It reads the log, so a worker calls it without the lock.
+func (sb *subscriptions) searchTime(topic uint32, spans []node.QueueSpan, ms int64) (foundStart, error) {
+	offsets, err := sb.SearchTime(topic, spans, ms)
+	if err != nil {
+		return foundStart{}, err
+	}
+	return foundStart{offsets, sb.DeletedBefore(topic, spans, offsets, ms)}, nil
+}
+
+// reportStart tells a session what has become of a start time: its own, if isNamed is set, or that of its group. start is
+// nil if the subscription existed before the request.
+func (sb *subscriptions) reportStart(sessSlot uint32, sub *lease.Sub, isNamed bool, start *foundStart) {
+	session := &sb.bySession[sessSlot]
+	if !isNamed && (start == nil || start.deletedBeforeMs == 0) || slices.Contains(session.started, sub.ID) {
+		return
+	}
+	session.started = append(session.started, sub.ID)
+	m := &protocol.StartOutcome{
+		Session: sb.sessions.bySlot[sessSlot].id, Ignored: start == nil, Topic: sb.State.Topics.Name(sb.State.Topics.SlotOf(sub.Topic)),
+	}
+	if start != nil {
+		m.DeletedBeforeMs = start.deletedBeforeMs
+	}
+	sb.notify(m.Session, protocol.OpStartOutcome, m)
 }
 
 // subName names a subscription by the ids of its group and its topic.
@@ -54,7 +88,7 @@ type startSearch struct {
 	subName
 	pops   []*startingPop
 	newest map[popSlot]*startingPop // only pops that have a sequence
-	starts []uint64                 // the result, unless err is set
+	start  foundStart               // the result, unless err is set
 	err    error
 }
 
@@ -66,12 +100,13 @@ type popSlot struct {
 type startingPop struct {
 	w          *Pop
 	filter     []uint64
+	namesTime  bool
 	superseded bool // a later pop of the same slot is waiting too
 }
 
 func (s *startSearch) add(w *Pop, r *protocol.PopRequest) {
 	w.starting, w.topic = true, s.topic
-	pop := &startingPop{w: w, filter: filterHashes(r.FilterTags)}
+	pop := &startingPop{w: w, filter: filterHashes(r.FilterTags), namesTime: r.Start == protocol.StartTime}
 	s.pops = append(s.pops, pop)
 	if w.sequence == 0 {
 		return
@@ -90,7 +125,7 @@ func (ps *pops) searchStart(w *Pop, topicSlot uint32, at subscriptionStart, r *p
 	ps.starting[s.subName] = s
 	spans := ps.SpansOf(topicSlot)
 	ps.PopWorkers.AddInLane(w.group, w.conn, func() {
-		s.starts, s.err = ps.SearchTime(s.topic, spans, at.ms)
+		s.start, s.err = ps.subs.searchTime(s.topic, spans, at.ms)
 		ps.endSearch(s)
 	})
 }
@@ -155,7 +190,7 @@ func (ps *pops) resumeStartingPop(s *startSearch, pop *startingPop) (done bool) 
 	case s.err != nil:
 		return refuse(s.err)
 	}
-	sub, err := ps.subs.open(w.sessSlot, w.group, topicSlot, pop.filter, s.starts)
+	sub, err := ps.subs.open(w.sessSlot, w.group, topicSlot, pop.filter, pop.namesTime, &s.start)
 	if err != nil {
 		return refuse(err)
 	}

@@ -41,6 +41,7 @@ type subState struct {
 // sessionSubs is what a session has to do with the subscriptions of its group.
 type sessionSubs struct {
 	filtered   []uint32                  // ids of the subscriptions for which the session was sent FILTER_DIFFERS
+	started    []uint32                  // the same for START_OUTCOME
 	joinedOver map[uint32]request.Client // by topic id: the connection of its last JOIN_TOPIC
 }
 
@@ -160,15 +161,20 @@ func (sb *subscriptions) groupsOf(topic uint32) (groups []uint32) {
 }
 
 // open returns the subscription through which a session reads a topic with a filter. If there is none, it creates one
-// at starts, which a worker may have found without the lock.
-func (sb *subscriptions) open(sessSlot, group, topicSlot uint32, filter, starts []uint64) (lease.Sub, error) {
+// at start, which a worker may have found without the lock. namesTime says that the request has a start time.
+func (sb *subscriptions) open(
+	sessSlot, group, topicSlot uint32, filter []uint64, namesTime bool, start *foundStart,
+) (lease.Sub, error) {
 	sub, ok := sb.State.Leases.Find(group, sb.State.Topics.At(topicSlot).ID)
-	if !ok {
+	if ok {
+		start = nil
+	} else {
 		var err error
-		if sub, err = sb.declarations.subscribeForPop(group, topicSlot, filter, sb.fitStarts(starts, topicSlot)); err != nil {
+		if sub, err = sb.declarations.subscribeForPop(group, topicSlot, filter, sb.fitStarts(start.offsets, topicSlot)); err != nil {
 			return sub, err
 		}
 	}
+	sb.reportStart(sessSlot, &sub, namesTime, start)
 	if !sb.fitsFilter(sessSlot, &sub, filter) {
 		return sub, sb.filterConflict(sub.Slot)
 	}

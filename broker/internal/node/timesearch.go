@@ -30,6 +30,47 @@ func (rd *Reader) SearchTime(topic uint32, spans []QueueSpan, ms int64) ([]uint6
 	return starts, nil
 }
 
+// DeletedBefore takes a result of SearchTime, and returns 0 if the queues have every message since ms. Otherwise it returns
+// the wall time from which they do. The times of deleted messages are unknown, so that is an upper bound. It takes the lock.
+func (rd *Reader) DeletedBefore(topic uint32, spans []QueueSpan, starts []uint64, ms int64) (wallMs uint64) {
+	if ms <= rd.DelayMs(1) { // such a time stands for the oldest stored message
+		return 0
+	}
+	removedMs, untilMs := rd.removedUntilMs(topic), ms
+	for q, span := range spans {
+		if span.Begin == 0 || starts[q] > span.Begin || removedMs <= untilMs {
+			continue
+		}
+		queueMs := removedMs
+		if _, firstMs, ok := rd.lastUndelayed(topic, uint16(q), span.Begin, min(span.Begin+1, span.Next)); ok {
+			queueMs = min(queueMs, firstMs)
+		}
+		untilMs = max(untilMs, queueMs)
+	}
+	if untilMs == ms {
+		return 0
+	}
+	return uint64(rd.Delay.ShownMs(untilMs))
+}
+
+// removedUntilMs returns a time on the delay clock after which no message of a topic has been deleted. It takes the lock.
+func (rd *Reader) removedUntilMs(topic uint32) (ms int64) {
+	rd.Lock()
+	logStart, nowMs := rd.State.Topics.LogStart(), rd.StampMs()
+	if slot, ok := rd.State.Topics.WithID(topic); ok {
+		ms = rd.State.Topics.At(slot).RemovedMs
+	}
+	rd.Unlock()
+	if logStart == 0 {
+		return ms
+	}
+	h, err := rd.Log.ReadHeader(rd.Log.SegmentEnd(logStart-1) + mmaplog.FirstPosition)
+	if err != nil { // retention has just deleted that segment too
+		return nowMs
+	}
+	return max(ms, h.WallMs)
+}
+
 // searchQueue narrows the range by segments, then by messages without a delay, and then reads each remaining delayed
 // message. A message whose time is unknown is included rather than skipped. later is set if the message at first
 // cannot be read now.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/leasemq/leasemq/client"
 )
@@ -56,7 +57,10 @@ func ResetAsPreviewed(
 		if err != nil {
 			return done, err
 		}
-		done = append(done, rows...)
+		for _, row := range rows {
+			row.DeletedBefore = x.DeletedBefore
+			done = append(done, row)
+		}
 	}
 	return done, nil
 }
@@ -80,4 +84,18 @@ func queuesToSkip(
 		}
 	}
 	return queues, nil
+}
+
+// DeletedMessages returns a warning if a reset goes to a time since which messages may have been deleted, and otherwise "".
+func DeletedMessages(list []client.ResetQueue) string {
+	var parts []string
+	for _, x := range list {
+		if !x.DeletedBefore.IsZero() {
+			parts = append(parts, fmt.Sprintf("of %s before %s", x.Topic, client.At(x.DeletedBefore)))
+		}
+	}
+	if len(parts) == 0 {
+		return ""
+	}
+	return "part of that time may be missing, because the broker has deleted messages " + strings.Join(slices.Compact(parts), ", and ")
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/web/console/consoletest"
 )
 
@@ -57,5 +58,21 @@ func TestResetRefusesToSkipAnOldJobByRepeatingANewOne(t *testing.T) {
 	w.Act("reset", url.Values{"group": {"cards"}, "ticket": {question.Ticket}}, http.StatusConflict, nil)
 	if rows := w.Rows("ready", url.Values{"group": {"cards"}}); len(rows) != 0 {
 		t.Errorf("%d done jobs are ready again", len(rows))
+	}
+}
+
+func TestResetSaysWhenPartOfItsTimeHasBeenDeleted(t *testing.T) {
+	w := startWork(t)
+	for _, isPurged := range []bool{false, true} {
+		if isPurged {
+			if err := admin.PurgeTopic(t.Context(), w.Client, "payments"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		var question struct{ Deleted string }
+		w.Act("reset", url.Values{"group": {"cards"}, "to": {"2020-01-01 00:00"}, "dry": {"1"}}, http.StatusOK, &question)
+		if (question.Deleted != "") != isPurged {
+			t.Errorf("the question warns %q; purged: %t", question.Deleted, isPurged)
+		}
 	}
 }

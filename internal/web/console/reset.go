@@ -51,7 +51,7 @@ func resetEffect(to client.Position, list []client.ResetQueue) map[string]any {
 	}
 	return map[string]any{
 		"to": to.String(), "again": count(again), "passed": count(passed), "held": count(held),
-		"suspended_kept": count(kept), "suspended_ended": count(ended),
+		"suspended_kept": count(kept), "suspended_ended": count(ended), "deleted": summary.DeletedMessages(list),
 	}
 }
 

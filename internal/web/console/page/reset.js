@@ -13,8 +13,9 @@ export function resetButton(group) {
   });
 }
 
-function told({ to, again, passed, held, suspended_kept: kept, suspended_ended: ended }) {
+function told({ to, again, passed, held, suspended_kept: kept, suspended_ended: ended, deleted }) {
   return `${to}. Messages that come again: ${number(again)}; skipped: ${number(passed)}; taken from consumers: ${number(held)}.` +
     (ended === "0" ? "" : ` Suspended jobs among the skipped, which end without their remaining steps: ${number(ended)}.`) +
-    (kept === "0" ? "" : ` Suspended jobs that keep waiting: ${number(kept)}.`);
+    (kept === "0" ? "" : ` Suspended jobs that keep waiting: ${number(kept)}.`) +
+    (deleted ? ` Warning: ${deleted}.` : "");
 }
