@@ -158,6 +158,7 @@ func (d *lockstep) reset(req protocol.ResetGroupRequest) {
 		}
 	}
 	d.coverage["cancellations that a reset keeps"] += d.m.keepCancelled(sub, cancelled, want.Rows)
+	got.DeletedBeforeMs, reported.DeletedBeforeMs = 0, 0 // it depends on the version of the connection
 	d.wantEqual("a reset", got, want)
 	if reported.Rows != nil {
 		d.wantEqual("a reset and its dry run", reported, got)
