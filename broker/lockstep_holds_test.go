@@ -217,10 +217,12 @@ func (d *lockstep) damageIndex(group, topic string) (repair func()) {
 // holdName is the name under which a reason for holding a job counts as reached.
 func holdName(h pick.Hold) string { return fmt.Sprint("groups with key rules that meet ", h) }
 
-// allHoldNames returns holdName of every reason.
+// allHoldNames returns holdName of every reason except KeyMemory, because the model has no memory budget.
 func allHoldNames() (names []string) {
 	for h := pick.Hold(1); h <= pick.AllHolds; h <<= 1 {
-		names = append(names, holdName(h))
+		if h != pick.KeyMemory {
+			names = append(names, holdName(h))
+		}
 	}
 	return names
 }
