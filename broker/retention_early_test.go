@@ -50,10 +50,23 @@ func (p *pressureRig) idleFor(seconds int) {
 	}
 }
 
+// fillByOthers lets another program take so much of the disk that sends lack some bytes.
+func (p *pressureRig) fillByOthers(lackBytes int64) {
+	p.t.Helper()
+	others, err := p.disk.OpenFile(filepath.Join(p.o.Dir, "others"), os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	defer others.Close()
+	if err := others.Allocate(0, p.e.node.SpareBytes()+lackBytes); err != nil {
+		p.t.Fatal(err)
+	}
+}
+
 func TestFinishedJobsNeverFillTheDisk(t *testing.T) {
 	t.Parallel()
 	for name, job := range map[string]pressureJob{
-		"messages": earlyJob, "results": {body: 100, result: earlyJobBytes}, "both": {body: earlyJobBytes, result: earlyJobBytes / 4},
+		"messages": earlyJob, "with results": {body: earlyJobBytes, result: earlyJobBytes / 4},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -96,14 +109,7 @@ func TestFinishedJobsAreDeletedEarlyOnlyIfThatLetsSendsGoOn(t *testing.T) {
 			p := newPressureRig(t, 50*pressureSegment, 0)
 			p.e.Adjust(Adjustable{Watermark: 50})
 			p.finishRounds(logBytes, earlyJob)
-			others, err := p.disk.OpenFile(filepath.Join(p.o.Dir, "others"), os.O_RDWR|os.O_CREATE, 0o600)
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer others.Close()
-			if err := others.Allocate(0, p.e.node.SpareBytes()+x.lackBytes); err != nil {
-				t.Fatal(err)
-			}
+			p.fillByOthers(x.lackBytes)
 			p.idleFor(20)
 			if accepted := p.send("t", 1, earlyJob); accepted != x.helps || (p.removed() > 0) != x.helps || p.removed() > 8 {
 				t.Errorf("%d segments were deleted; a send is accepted: %t", p.removed(), accepted)
@@ -134,6 +140,95 @@ func TestResultsAndDeadLetterCopiesOutlastFinishedJobs(t *testing.T) {
 	}
 }
 
+// finishWithResults runs jobs of the topic jobs, each with a result of earlyJobBytes, until a send is refused or there
+// are most of them. It returns their ids.
+func (p *pressureRig) finishWithResults(most, bodyBytes int) (ids []codec.MessageID) {
+	p.t.Helper()
+	p.addTopic("jobs")
+	for len(ids) < most {
+		request, sent := protocol.SendRequest{Topic: "jobs", Queue: protocol.AnyQueue}, protocol.SendAnswer{}
+		for range jobsPerRound {
+			request.Messages = append(request.Messages, p.encode(pressureJob{body: bodyBytes, result: earlyJobBytes}))
+		}
+		if !p.accepts(protocol.OpSend, &request, &sent) {
+			break
+		}
+		for _, x := range sent.Results {
+			ids = append(ids, x.MessageID)
+		}
+		p.open["jobs"] += jobsPerRound
+		p.wantDrained("jobs")
+	}
+	return ids
+}
+
+func (p *pressureRig) wantResults(ids []codec.MessageID) {
+	p.t.Helper()
+	missing := 0
+	for _, id := range ids {
+		var answer protocol.WaitAnswer
+		a := p.c.call(protocol.OpWait, 0, &protocol.WaitRequest{MessageID: id, Topic: "jobs"})
+		if a.Status != protocol.OK || answer.Decode(a.body) != nil || len(answer.Result) != earlyJobBytes {
+			missing++
+		}
+	}
+	if missing > 0 {
+		p.t.Errorf("%d of %d results are missing", missing, len(ids))
+	}
+}
+
+func TestResultsOutlastAnotherProgramThatFillsTheDisk(t *testing.T) {
+	t.Parallel()
+	p := newPressureRig(t, 50*pressureSegment, 0)
+	p.e.Adjust(Adjustable{Watermark: 50})
+	ids := p.finishWithResults(1000, earlyJobBytes/4)
+	p.fillByOthers(5 * pressureSegment)
+	if p.idleFor(20); p.send("t", 1, earlyJob) {
+		t.Error("a send is accepted, so the disk was not full")
+	}
+	p.wantResults(ids)
+}
+
+func TestResultsThatFillTheDiskStayUntilTheirRuleIsLowered(t *testing.T) {
+	t.Parallel()
+	p := newPressureRig(t, earlyDisk, 0)
+	const fillDiskTwice = 2 * earlyDisk / earlyJobBytes
+	ids := p.finishWithResults(fillDiskTwice, earlyJobBytes)
+	p.idleFor(10)
+	if p.wantResults(ids); len(ids) >= fillDiskTwice || p.removed() == 0 {
+		t.Fatalf("the disk took %d jobs, and %d segments were deleted", len(ids), p.removed())
+	}
+	for p.send("t", jobsPerRound, earlyJob) && p.send("jobs", jobsPerRound, pressureJob{result: earlyJobBytes}) {
+		p.wantDrained("t")
+		p.wantDrained("jobs")
+	}
+	p.idleFor(10)
+	command := commandInRefusal.FindString(p.refusalOfSend(p.c))
+	if all := p.e.AllGroups(); command != "leasemq group update jobs --keep-results 1s" || all.ResultsLog == 0 || all.ResultsGroup != "jobs" {
+		t.Fatalf("the refusal is %q, and the metrics are %+v", p.refusalOfSend(p.c), all)
+	}
+	p.runCommand(command)
+	p.wantSendsToResume()
+	p.finishRounds(earlyDisk, earlyJob)
+}
+
+// The delayed jobs take over half of what a round of copying may take.
+func TestAQuietTopicBesideJobsForTomorrowStopsNoSend(t *testing.T) {
+	t.Parallel()
+	p := newPressureRig(t, 50*pressureSegment, 0)
+	p.c.createTopic("quiet", 1)
+	p.c.createTopic("tomorrow", 1)
+	const quietJobs = pressureSegment / 4 / earlyJobBytes
+	p.send("quiet", quietJobs, earlyJob)
+	for p.e.Log().Appended() < 22*pressureSegment {
+		p.send("tomorrow", jobsPerRound, pressureJob{body: earlyJobBytes, delay: 24 * time.Hour})
+	}
+	p.finishRounds(50*pressureSegment, earlyJob)
+	if left := len(p.left("quiet")); left != quietJobs || p.removed() < 22 {
+		t.Errorf("%d of %d quiet jobs are left, and %d segments were deleted", left, quietJobs, p.removed())
+	}
+}
+
 func TestEarlyDeletionWaitsForAConnectedStandby(t *testing.T) {
 	t.Parallel()
 	p := newPressureRig(t, earlyDisk, 0)
@@ -158,7 +253,7 @@ func TestEarlyDeletionWaitsForAConnectedStandby(t *testing.T) {
 	p.wantSendsToResume()
 }
 
-var commandInRefusal = regexp.MustCompile(`leasemq [^;]+ --yes`)
+var commandInRefusal = regexp.MustCompile(`leasemq [^;]+ (--yes|--keep-results 1s)`)
 
 // runCommand makes the requests of a command that a refusal names.
 func (p *pressureRig) runCommand(command string) {
@@ -166,6 +261,8 @@ func (p *pressureRig) runCommand(command string) {
 	switch words := strings.Fields(command); words[2] {
 	case "purge":
 		p.c.ok(protocol.OpPurgeTopic, 0, &protocol.NameRequest{Name: words[3]}, nil)
+	case "update":
+		p.c.ok(protocol.OpUpdateGroup, 0, &protocol.GroupRequest{Name: words[3], Rules: protocol.GroupRules{KeepResultsMs: 1000}}, nil)
 	case "unsubscribe":
 		for topic := range strings.SplitSeq(words[5], ",") {
 			p.c.ok(protocol.OpSetFilter, 0, &protocol.SetFilterRequest{Group: words[3], Topic: topic, Tags: []string{codec.UnsubscribedTag}}, nil)
@@ -208,6 +305,11 @@ func TestCommandsInARefusalLetSendsInAgain(t *testing.T) {
 		"both":       {withoutGroup("a", "old"), []string{unsubscribe, "leasemq topic purge a --yes"}},
 		"retries":    {failing(false), []string{unsubscribe}},
 		"dead jobs":  {failing(true), []string{"leasemq dlq drop --group old --topic old --everything --yes"}},
+		"results": {func(p *pressureRig) bool {
+			accepted := p.send("old", 8*jobsPerRound, pressureJob{body: 100, result: earlyJobBytes})
+			p.wantDrained("old")
+			return accepted
+		}, []string{"leasemq group update old --keep-results 1s"}},
 		"delayed messages": {func(p *pressureRig) bool {
 			return p.send("a", jobsPerRound, pressureJob{body: earlyJobBytes, delay: 100 * time.Hour})
 		}, []string{"leasemq topic purge a --yes"}},

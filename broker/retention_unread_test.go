@@ -199,7 +199,7 @@ func TestAGroupIsAssignedWhileItsMessagesAreKept(t *testing.T) {
 	c.drainAll(s, "busy")
 	changed := false
 	clock.read = func() {
-		if changed || !strings.Contains(string(debug.Stack()), ".unreadRuns(") {
+		if changed || !strings.Contains(string(debug.Stack()), ".appendUnread(") {
 			return
 		}
 		changed = true

@@ -209,7 +209,7 @@ func TestStepsOutlastRetentionAndTheHoldOfTheirGroup(t *testing.T) {
 
 func TestTheResultOfAChildOutlastsItsExpiryWhileASiblingIsOpen(t *testing.T) {
 	t.Parallel()
-	r := newStepRig(t, nil)
+	r := newStepRig(t, func(o *Options) { o.Retention.Age = retention.DefaultAge }) // a stated age deletes results
 	r.c.sendBodies("t", "parent")
 	parent := r.takeOne()
 	fastID := r.c.step(r.session, parent, fanOut(t, "t", "fast", "slow")...).Results[1].MessageID

@@ -62,7 +62,7 @@ groups:
           summary: At the current rate, the disk will be full within a day, and the broker will delete finished messages early or refuse sends.
           command: leasemq group list
           runbook: docs/storage.md#when-the-disk-is-full
-      # These two fire when one backlog keeps more log than the disk has left.
+      # These three fire when one backlog keeps more log than the disk has left.
       - alert: LeasemqGroupFillsDisk
         expr: leasemq_log_kept_bytes{group!=""} > ignoring (group, topic) group_left leasemq_disk_left_bytes
         for: 15m
@@ -78,6 +78,14 @@ groups:
         annotations:
           summary: No group reads {{ $labels.topic }}, whose messages fill the disk. Start its worker, or delete them with the command.
           command: leasemq topic purge {{ $labels.topic }}
+          runbook: docs/storage.md#a-forgotten-topic-or-group
+      - alert: LeasemqResultsFillDisk
+        expr: leasemq_log_kept_for_results_bytes{group!=""} > ignoring (group) group_left leasemq_disk_left_bytes
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The results of {{ $labels.group }} fill the disk. Add disk space, or lower the rule keep-results of that group.
+          command: leasemq group update {{ $labels.group }} --keep-results 1h
           runbook: docs/storage.md#a-forgotten-topic-or-group
       - alert: LeasemqJobsHeldForMemory
         expr: increase(leasemq_pops_held_for_memory_total[10m]) > 0

@@ -330,6 +330,24 @@ tests:
               command: leasemq topic purge typo
               runbook: docs/storage.md#a-forgotten-topic-or-group
 
+  - name: LeasemqResultsFillDisk
+    interval: 1m
+    input_series:
+      - {series: 'leasemq_log_kept_for_results_bytes{instance="bad",group="reports"}', values: 600x10}
+      - {series: 'leasemq_disk_left_bytes{instance="bad"}', values: 400x10}
+      - {series: 'leasemq_log_kept_for_results_bytes{instance="ok",group="reports"}', values: 300x10}
+      - {series: 'leasemq_disk_left_bytes{instance="ok"}', values: 700x10}
+    alert_rule_test:
+      - {alertname: LeasemqResultsFillDisk, eval_time: 4m, exp_alerts: []}
+      - alertname: LeasemqResultsFillDisk
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: bad, group: reports}
+            exp_annotations:
+              summary: The results of reports fill the disk. Add disk space, or lower the rule keep-results of that group.
+              command: leasemq group update reports --keep-results 1h
+              runbook: docs/storage.md#a-forgotten-topic-or-group
+
   - name: LeasemqTopicUnread
     interval: 1m
     input_series:

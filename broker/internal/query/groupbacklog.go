@@ -42,6 +42,9 @@ type GroupFigures struct {
 	// KeptTopics, whose names are separated by commas. KeptGroup is empty for a topic without a group.
 	KeptLog               uint64
 	KeptGroup, KeptTopics string
+	// ResultsLog, only from AllGroups, takes the place of KeptLog if the log is kept for the results of ResultsGroup.
+	ResultsLog   uint64
+	ResultsGroup string
 }
 
 // Groups returns the names of all groups, unsorted. It takes the lock.
@@ -92,6 +95,8 @@ func (qs *Queries) AllGroups() GroupFigures {
 	defer qs.Unlock()
 	if k := qs.leader.Kept(); k != nil && k.Topics != nil {
 		sum.KeptLog, sum.KeptGroup, sum.KeptTopics = qs.Log.Appended()-k.From, k.Group, strings.Join(k.Topics, ",")
+	} else if k != nil && k.ResultsOf != "" {
+		sum.ResultsLog, sum.ResultsGroup = qs.Log.Appended()-k.From, k.ResultsOf
 	}
 	return sum
 }

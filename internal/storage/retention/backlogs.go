@@ -1,9 +1,7 @@
 package retention
 
 import (
-	"cmp"
 	"errors"
-	"maps"
 	"math"
 	"slices"
 
@@ -12,94 +10,64 @@ import (
 	"github.com/leasemq/leasemq/delay"
 	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/internal/storage/journal"
+	"github.com/leasemq/leasemq/internal/storage/retention/plan"
 	"github.com/leasemq/leasemq/lease"
 )
 
-// This file estimates from samples whose messages the log must keep, and how many of them lie in its oldest part, which
-// is called the front.
-
-// backlogKind says which command drops a backlog.
-type backlogKind uint8
-
-const (
-	openJobs backlogKind = iota
-	deadLetters
-	delayedMessages
-)
-
-// backlogName identifies a backlog by ids. group is 0 for delayed messages, and for a topic without a group.
-type backlogName struct {
-	kind         backlogKind
-	group, topic uint32
-}
-
-// backlog is the needed messages of one kind that a group has in a topic.
-type backlog struct {
-	backlogName
-	backlogSize
-}
-
-type backlogSize struct{ messages, bytes, frontBytes int64 }
+// This file estimates from samples whose messages and results the log must keep, and how many of them lie in its
+// oldest part, which is called the front.
 
 // backlogSet adds up the parts of backlogs.
-type backlogSet map[backlogName]backlogSize
+type backlogSet map[plan.BacklogName]plan.BacklogSize
 
 // add adds messages that take bytes in total, of which inFront lie in the front.
-func (set backlogSet) add(name backlogName, messages, inFront uint64, bytes int64) {
+func (set backlogSet) add(name plan.BacklogName, messages, inFront uint64, bytes int64) {
 	if messages == 0 {
 		return
 	}
 	x := set[name]
-	x.messages, x.bytes = x.messages+int64(messages), x.bytes+bytes
-	x.frontBytes += int64(float64(bytes) * float64(min(inFront, messages)) / float64(messages))
+	x.CopyBytes += bytes
+	if name.Kind == plan.OpenJobs || name.Kind == plan.DeadLetters {
+		x.Messages += int64(messages)
+	}
+	x.FrontBytes += int64(float64(bytes) * float64(min(inFront, messages)) / float64(messages))
 	set[name] = x
 }
 
-// sorted returns the backlogs, beginning with the one that has the most in the front.
-func (set backlogSet) sorted() (list []backlog) {
+// sorted returns the backlogs in the order of plan.SortByBlame.
+func (set backlogSet) sorted(segmentBytes int64) (list []plan.Backlog) {
 	for name, size := range set {
-		list = append(list, backlog{name, size})
+		list = append(list, plan.Backlog{BacklogName: name, BacklogSize: size})
 	}
-	slices.SortFunc(list, func(a, b backlog) int {
-		return cmp.Or(cmp.Compare(b.frontBytes, a.frontBytes), cmp.Compare(b.bytes, a.bytes),
-			cmp.Compare(a.kind, b.kind), cmp.Compare(a.group, b.group), cmp.Compare(a.topic, b.topic))
-	})
+	plan.SortByBlame(list, segmentBytes)
 	return list
 }
 
-// totalOf returns the size of all backlogs together. The groups of a topic mostly need the same messages, so only the
-// largest of their backlogs counts.
-func totalOf(list []backlog) (total backlogSize) {
-	largest := backlogSet{}
-	for _, b := range list {
-		name := backlogName{kind: b.kind, topic: b.topic}
-		x := largest[name]
-		largest[name] = backlogSize{max(x.messages, b.messages), max(x.bytes, b.bytes), max(x.frontBytes, b.frontBytes)}
+// Backlogs implements plan.Survey.
+func (s *survey) Backlogs(frontBytes int64) []plan.Backlog {
+	if list, known := s.backlogs[frontBytes]; known {
+		return list
 	}
-	for x := range maps.Values(largest) {
-		total = backlogSize{total.messages + x.messages, total.bytes + x.bytes, total.frontBytes + x.frontBytes}
+	r, set, frontEnd := s.r, backlogSet{}, s.first+uint64(frontBytes)
+	// The messages of dead-letter topics are no backlog, because early deletion takes them if it has to.
+	err := r.addUnread(set, r.allUnreadRuns(plan.AllUnread&^plan.DeadCopies), frontEnd)
+	if err == nil {
+		err = r.addUnfinished(set, frontEnd)
 	}
-	return total
-}
-
-// backlogs returns all backlogs in the order of backlogSet.sorted. The front ends at the log position frontEnd.
-func (s *segment) backlogs(frontEnd uint64) ([]backlog, error) {
-	set := backlogSet{}
-	if err := s.r.addUnread(set, s.allUnreadRuns(), frontEnd); err != nil {
-		return nil, err
+	if s.noteError(err); err != nil {
+		return nil
 	}
-	if err := s.r.addUnfinished(set, frontEnd); err != nil {
-		return nil, err
-	}
-	s.r.addDelayed(set, frontEnd)
-	s.r.eachCopyLeftBehind(func(topic uint32, position uint64, bytes int64) {
+	r.addDelayed(set, frontEnd)
+	r.addResults(set, frontEnd)
+	r.eachCopyLeftBehind(func(topic uint32, position uint64, bytes int64) {
 		var inFront uint64
 		if position < frontEnd {
 			inFront = 1
 		}
-		set.add(backlogName{kind: openJobs, topic: topic}, 1, inFront, bytes)
+		set.add(plan.BacklogName{Kind: plan.OpenJobs, Topic: topic}, 1, inFront, bytes)
 	})
-	return set.sorted(), nil
+	s.backlogs[frontBytes] = set.sorted(s.conditions.SegmentBytes)
+	return s.backlogs[frontBytes]
 }
 
 // offsetAt returns the first offset of a queue that was stored at or after a log position. If the topic is gone or the
@@ -126,7 +94,7 @@ func (r *Retention) addUnread(set backlogSet, runs []unreadRun, frontEnd uint64)
 		if err != nil {
 			return err
 		}
-		set.add(backlogName{openJobs, u.group, u.Topic}, u.end-u.from, end-min(end, u.from), bytes)
+		set.add(plan.BacklogName{Kind: plan.OpenJobs, Group: u.group, Topic: u.Topic}, u.end-u.from, end-min(end, u.from), bytes)
 	}
 	return nil
 }
@@ -136,7 +104,7 @@ const backlogSamples = 64
 
 // unfinishedSample describes the messages of a queue that a group has received and not finished.
 type unfinishedSample struct {
-	backlogName
+	name        plan.BacklogName
 	messages    uint64
 	offsets     []uint64 // the lowest ones
 	copiedBytes int64    // the size of those among them that have a copy
@@ -152,7 +120,7 @@ func (r *Retention) addUnfinished(set backlogSet, frontEnd uint64) error {
 			return err
 		}
 		for _, x := range samples {
-			bytes, err := r.recordBytes(q, x.uncopied)
+			bytes, err := r.copyBytesAt(q, x.uncopied)
 			if err != nil {
 				return err
 			}
@@ -160,7 +128,7 @@ func (r *Retention) addUnfinished(set backlogSet, frontEnd uint64) error {
 			if n, _ := slices.BinarySearch(x.offsets, end); n < len(x.offsets) {
 				inFront = uint64(n)
 			}
-			set.add(x.backlogName, x.messages, inFront, (bytes+x.copiedBytes)/int64(len(x.offsets))*int64(x.messages))
+			set.add(x.name, x.messages, inFront, (bytes+x.copiedBytes)/int64(len(x.offsets))*int64(x.messages))
 		}
 	}
 	return nil
@@ -171,9 +139,10 @@ func (r *Retention) sampleUnfinished(tx *journal.Tx, q state.QueueName) (samples
 	table := tx.State.Leases
 	for _, slot := range table.SubsOf(q.Topic) {
 		at, group := table.Position(slot, q.Queue), table.At(slot).Group
-		open := unfinishedSample{backlogName: backlogName{openJobs, group, q.Topic}}
+		open := unfinishedSample{name: plan.BacklogName{Kind: plan.OpenJobs, Group: group, Topic: q.Topic}}
 		open.messages = uint64(at.Leased + at.Waiting + at.Parked + at.Suspended)
-		dead := unfinishedSample{backlogName: backlogName{deadLetters, group, q.Topic}, messages: uint64(at.Dead)}
+		dead := unfinishedSample{name: plan.BacklogName{Kind: plan.DeadLetters, Group: group, Topic: q.Topic}}
+		dead.messages = uint64(at.Dead)
 		visited := 0
 		r.eachKept(tx, slot, q.Queue, 0, math.MaxUint64, func(offset uint64) bool {
 			if _, isDead := table.DeadAt(slot, q.Queue, offset); !isDead {
@@ -220,6 +189,30 @@ func (r *Retention) addDelayed(set backlogSet, frontEnd uint64) {
 			})
 		}
 		inFront := uint64(float64(n) * float64(frontBytes) / float64(max(allBytes, 1)))
-		set.add(backlogName{kind: delayedMessages, topic: topic}, n, inFront, bytes/max(sampled, 1)*int64(n))
+		set.add(plan.BacklogName{Kind: plan.DelayedMessages, Topic: topic}, n, inFront, bytes/max(sampled, 1)*int64(n))
+	}
+}
+
+func (r *Retention) addResults(set backlogSet, frontEnd uint64) {
+	type results struct {
+		positions sample[uint64]
+		inFront   uint64
+	}
+	all := map[plan.BacklogName]*results{}
+	_ = r.eachResult(r.wholeLog(), func(x lease.PlacedResult) error {
+		name := plan.BacklogName{Kind: plan.KeptResults, Group: x.Group, Topic: x.Topic}
+		own := all[name]
+		if own == nil {
+			own = &results{positions: sample[uint64]{size: backlogSamples}}
+			all[name] = own
+		}
+		own.positions.add(x.Position)
+		if x.Position < frontEnd {
+			own.inFront++
+		}
+		return nil
+	})
+	for name, own := range all {
+		set.add(name, uint64(own.positions.count), own.inFront, own.positions.total(r.resultSize))
 	}
 }

@@ -2,136 +2,82 @@ package retention
 
 import (
 	"errors"
-	"fmt"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/storage/stored"
 )
 
-// This file copies the unfinished messages of a segment to the end of the log before the segment is deleted.
+// copier copies records to the end of the log.
+type copier struct {
+	pass
+	damaged     map[state.MessageName]bool // messages that cannot be copied
+	floorBytes  *int64                     // the room that clients leave for the remaining copies
+	retainBytes int64                      // the room that the copies leave for RETAIN records
+	copied      int
+}
 
-// copyNeeded copies the segment's messages that must outlive it, in rounds of about maxCopies. It returns false if the
-// segment must stay for now.
-func (s *segment) copyNeeded() (bool, error) {
-	for allowed, allFit := false, false; ; {
-		if ok, err := s.gather(); !ok {
-			return false, err
-		}
-		bytes, ok := s.locateLive()
-		if !ok {
-			return false, nil
-		}
-		smallBytes := s.r.log.Recovery().SegmentBytes / CopyShare
-		if !allowed && !s.sparse && (s.more || bytes > smallBytes) {
-			var err error
-			if allowed, err = s.worthCopying(); err != nil {
-				return false, err
-			}
-			switch {
-			case allowed:
-			case s.force && s.giveUpInPlace():
-				continue
-			case s.force:
-				s.keepFirst(smallBytes)
-				bytes = min(bytes, smallBytes)
-			default:
-				s.holdForNeeded()
-				return false, nil
-			}
-		}
-		if !allFit {
-			var err error
-			if allFit, err = s.hasRoomForPass(bytes); !allFit {
-				return false, err
-			}
-		}
-		for i := range s.live {
-			if ok, err := s.copyOne(&s.live[i]); !ok {
-				return false, err
-			}
-		}
-		if !s.more {
-			return true, nil
-		}
-		if !s.removeGathered() {
-			return false, nil
-		}
+func newCopier(p pass, floorBytes *int64) copier {
+	return copier{pass: p, damaged: map[state.MessageName]bool{}, floorBytes: floorBytes, retainBytes: p.r.retainBytes()}
+}
+
+// retainBytes returns an upper bound for the size of the RETAIN records that remove a segment.
+func (r *Retention) retainBytes() (bytes int64) {
+	r.Hold(func(tx *journal.Tx) { bytes = int64(tx.State.Topics.QueueCount()/retainBatch+2) * maxSmallBytes })
+	return bytes
+}
+
+// writeCopy is write for a copy, which uses the floor. Histories can outgrow any estimate, so it checks the room again.
+func (c *copier) writeCopy(tx *journal.Tx, bytes int, do func(*journal.Tx)) error {
+	r, before := c.r, c.r.log.Appended()
+	if free, full := r.Journal.DiskRoom(); full && free < int64(bytes-maxSmallBytes)+c.retainBytes {
+		return errNoRoom
 	}
-}
-
-// holdForNeeded keeps the segment because too much of the log is needed for copying to be worthwhile.
-func (s *segment) holdForNeeded() {
-	s.held = fmt.Sprintf("unfinished and delayed messages of %d bytes, which are more than half of the log", s.r.neededBytes())
-	s.kept = &KeptLog{From: s.first, Why: s.held}
-}
-
-// locateLive finds the records of the messages in s.live, and returns their total size. ok is false if the pass must
-// end.
-func (s *segment) locateLive() (bytes int64, ok bool) {
-	for i := range s.live {
-		if !s.locate(&s.live[i]) {
-			return 0, false
-		}
-		bytes += int64(codec.Padded(int(s.live[i].entry.Size)))
+	if err := c.write(tx, bytes, do); err != nil {
+		return err
 	}
-	return bytes, true
-}
-
-// keepFirst shortens s.live to its first messages, up to a total of bytes. The others will be dropped.
-func (s *segment) keepFirst(bytes int64) {
-	s.more = false
-	for i := range s.live {
-		if bytes -= int64(codec.Padded(int(s.live[i].entry.Size))); bytes < 0 {
-			s.live = s.live[:i]
-			return
-		}
+	if *c.floorBytes > 0 {
+		*c.floorBytes = max(*c.floorBytes-int64(r.log.Appended()-before), 0)
+		r.keepFloor(*c.floorBytes)
 	}
+	return nil
 }
 
-// locate sets m.entry from the index, unless it is set already, or marks m as damaged. It returns false if the pass
-// must end.
-func (s *segment) locate(m *liveMessage) bool {
+// locate sets m.entry from the index, unless it is set already, or marks m as damaged.
+func (c *copier) locate(m *liveMessage) (err error) {
 	if m.entry.Written() { // already known, for example from a copy
-		return true
+		return nil
 	}
-	var err error
-	m.entry, err = s.r.messages.Entry(m.MessageName, m.entry)
-	return err == nil || s.handleUnreadable(m, err)
+	if m.entry, err = c.r.messages.Entry(m.MessageName, m.entry); err != nil {
+		return c.handleUnreadable(m, err)
+	}
+	return nil
 }
 
 // handleUnreadable handles a failed read of m. It marks a lost or deleted message as damaged, so that it counts as
-// dropped with its segment. If the message may be readable later, it returns false, and the pass must end.
-func (s *segment) handleUnreadable(m *liveMessage, why error) bool {
+// dropped with its segment. If the message may be readable later, it returns an obstacle.
+func (c *copier) handleUnreadable(m *liveMessage, why error) error {
 	switch {
 	case errors.Is(why, stored.ErrLater):
-		s.holdForRead(why)
-		return false
+		return readLater(why)
 	case errors.Is(why, stored.ErrLost):
-		s.r.Logger.Error("an unfinished message is damaged and cannot be kept",
+		c.r.Logger.Error("an unfinished message is damaged and cannot be kept",
 			"topic", m.Topic, "queue", m.Queue, "offset", m.Offset, "position", m.entry.Position)
 	}
-	s.damaged[m.MessageName] = true
-	return true
+	c.damaged[m.MessageName] = true
+	return nil
 }
 
-// holdForRead keeps the segment for now, after a read has ended with stored.ErrLater.
-func (s *segment) holdForRead(why error) {
-	if s.held, s.retrySoon = "a message that cannot be read now", true; stored.AwaitsRepair(why) {
-		s.held = "a queue index that is being repaired"
-	}
-}
-
-// copyOne copies m to the end of the log, unless it is damaged or no longer needed. It returns false if the pass must
-// end, because there is no room or the message cannot be read now.
-func (s *segment) copyOne(m *liveMessage) (bool, error) {
-	r := s.r
-	if s.damaged[m.MessageName] {
-		return true, nil
+// copyOne copies m to the end of the log, unless it is damaged or no longer needed.
+func (c *copier) copyOne(m *liveMessage) error {
+	r := c.r
+	if c.damaged[m.MessageName] {
+		return nil
 	}
 	read, err := r.messages.Record(m.MessageName, m.entry)
 	if err != nil {
-		return s.handleUnreadable(m, err), nil
+		return c.handleUnreadable(m, err)
 	}
 	raw, h, payload := read.Raw, read.Header, read.Payload()
 	place := placeIn(raw, h.Type, m.Offset)
@@ -140,14 +86,16 @@ func (s *segment) copyOne(m *liveMessage) (bool, error) {
 		codec.NoteDue(payload, &due, h.Born())
 	}
 	crc := codec.Checksum(0, payload)
-	ok := s.ifCurrent(func(tx *journal.Tx) bool {
-		return !s.mustKeep(tx, m) || s.writeCopy(tx, len(raw)+maxSmallBytes, func(tx *journal.Tx) {
+	return c.ifCurrent(func(tx *journal.Tx) error {
+		if !r.mustKeep(tx, m) {
+			return nil
+		}
+		return c.writeCopy(tx, len(raw)+maxSmallBytes, func(tx *journal.Tx) {
 			tx.AppendCopy(&place, h.Born(), payload, crc)
 			r.copied.Add(1)
-			s.copied++
+			c.copied++
 		})
 	})
-	return ok, nil
 }
 
 // placeIn returns the codec.MessagePlace of the message in record. A DELAYED record has no offset, so offset supplies

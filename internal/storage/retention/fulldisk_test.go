@@ -13,6 +13,7 @@ import (
 	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/storage/retention"
+	"github.com/leasemq/leasemq/internal/storage/retention/plan"
 	"github.com/leasemq/leasemq/internal/system/background"
 	"github.com/leasemq/leasemq/internal/testing/journaltest"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
@@ -238,7 +239,7 @@ func TestHardLimitNeedsRoomOnlyForTheMessagesThatItKeeps(t *testing.T) {
 	r.subscribe(0, protocol.GroupRules{})
 	r.lease(0, r.old, 0)
 	r.fillDisk(3, journaltest.SegmentBytes/2)
-	kept := journaltest.SegmentBytes / retention.CopyShare / codec.Padded(int(r.sent[0].Size))
+	kept := int(plan.SmallBytes(journaltest.SegmentBytes)) / codec.Padded(int(r.sent[0].Size))
 	r.expectOnFullDisk(retention.Removed, uint64(kept))
 }
 

@@ -2,23 +2,26 @@ package retention
 
 import (
 	"maps"
+	"math"
 	"slices"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/internal/storage/journal"
+	"github.com/leasemq/leasemq/internal/storage/retention/plan"
 )
 
-// awaitsGroup reports whether the messages of a topic must be kept although it has no group. Unlike an expired segment,
-// one that is deleted early keeps the copies in a dead-letter topic if it can.
-func (s *segment) awaitsGroup(tx *journal.Tx, topic uint32) bool {
-	if s.early && !s.dropsDeadCopies && len(tx.State.Leases.SubsOf(topic)) == 0 {
-		if slot, ok := tx.State.Topics.WithID(topic); ok && tx.State.Topics.HoldsDeadLetters(slot) {
-			s.keptDeadCopies = true
-			return true
-		}
+// partWithoutGroup returns the part to which the messages of a topic belong if they are kept although it has no group,
+// and otherwise 0.
+func partWithoutGroup(tx *journal.Tx, topic uint32) plan.Parts {
+	if tx.State.AwaitsGroup(topic) {
+		return plan.Ungrouped
 	}
-	return tx.State.AwaitsGroup(topic)
+	slot, ok := tx.State.Topics.WithID(topic)
+	if ok && len(tx.State.Leases.SubsOf(topic)) == 0 && tx.State.Topics.HoldsDeadLetters(slot) {
+		return plan.DeadCopies
+	}
+	return 0
 }
 
 // eachCopyLeftBehind calls visit, under the journal lock, with the topic and the size of each copy that a deleted group has
@@ -34,9 +37,9 @@ func (r *Retention) eachCopyLeftBehind(visit func(topic uint32, position uint64,
 	if len(topics) == 0 {
 		return
 	}
-	r.eachCopy(func(tx *journal.Tx, m state.CopiedMessage) {
+	r.eachCopy(math.MaxUint64, func(tx *journal.Tx, m state.CopiedMessage) {
 		if topics[m.Topic] && !isVisible(tx, m.MessageName) {
-			visit(m.Topic, m.Entry.Position, int64(codec.Padded(int(m.Entry.Size))))
+			visit(m.Topic, m.Entry.Position, copyBytes(m.Entry))
 		}
 	})
 }

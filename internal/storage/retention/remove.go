@@ -4,69 +4,61 @@ import (
 	"slices"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/internal/storage/journal"
+	"github.com/leasemq/leasemq/internal/storage/retention/plan"
 )
 
 // This file contains the last step before a segment is deleted: RETAIN records advance each queue's begin past it.
 
-// removeGathered advances the begins past the messages that the last round has gathered and copied, and leaves the
-// remaining queues in s.begins. It returns false if the pass must end.
-func (s *segment) removeGathered() bool {
-	rest := s.begins[s.queuesDone:]
-	s.begins = s.begins[:s.queuesDone]
+// removeGathered advances the begins past the messages that a round has gathered and copied, and leaves the remaining
+// queues in d.begins.
+func (d *deletion) removeGathered(x *round) error {
+	done, rest := slices.Clone(d.begins[:x.queuesDone]), d.begins[x.queuesDone:]
 	if len(rest) > 0 {
 		q := rest[0]
-		q.Begin = s.nextOffset
-		s.begins = append(slices.Clone(s.begins), q)
+		q.Begin = x.nextOffset
+		done = append(done, q)
 	}
-	ok := s.removeUpTo(0)
-	s.begins = rest
-	return ok
+	d.begins = rest
+	return d.removeUpTo(done, 0)
 }
 
-// remove appends the RETAIN records that remove all of the segment's messages. It returns false if the pass must end,
-// for example because a final check finds that a group needs one of them.
-func (s *segment) remove() bool { return s.removeUpTo(s.end) }
-
-// removeUpTo advances the queues to s.begins, and then the start of the log to logStart, unless that is 0. It returns
-// false if the pass must end.
-func (s *segment) removeUpTo(logStart uint64) bool {
-	for i := range s.begins { // queues with many unfinished messages advance in steps
-		for more := true; more; {
-			ok := s.ifCurrent(func(tx *journal.Tx) bool {
-				step, all := s.nextStep(tx, &s.begins[i])
-				if more = !all; all {
-					return true
+// removeUpTo advances queues to begins, and then the start of the log to logStart, unless that is 0.
+func (d *deletion) removeUpTo(begins []codec.QueueBegin, logStart uint64) (err error) {
+	for _, q := range begins { // queues with many unfinished messages advance in steps
+		for reached := false; !reached && err == nil; {
+			err = d.ifCurrent(func(tx *journal.Tx) error {
+				var step codec.QueueBegin
+				if step, reached = nextStep(tx, q); reached {
+					return nil
 				}
-				return s.retain(tx, []codec.QueueBegin{step}, 0)
+				return d.retain(tx, []codec.QueueBegin{step}, 0)
 			})
-			if !ok {
-				return false
-			}
 		}
 	}
-	if !s.inBatches(func(tx *journal.Tx, queues []codec.QueueBegin, _ bool) bool { return s.retain(tx, queues, 0) }) {
-		return false
+	for batch := range slices.Chunk(begins, retainBatch) {
+		if err == nil {
+			err = d.ifCurrent(func(tx *journal.Tx) error { return d.retain(tx, batch, 0) })
+		}
 	}
-	for start := uint64(0); start < logStart; { // discard the copies below logStart in batches
-		if !s.ifCurrent(func(tx *journal.Tx) bool {
+	for start := uint64(0); start < logStart && err == nil; { // discard the copies below logStart in batches
+		err = d.ifCurrent(func(tx *journal.Tx) error {
 			start = tx.State.Topics.CopiesEnd(dropBatch, logStart)
-			return s.retain(tx, nil, start)
-		}) {
-			return false
-		}
+			return d.retain(tx, nil, start)
+		})
 	}
-	return true
+	return err
 }
 
 // nextStep returns how far one record may advance a queue's begin without touching too many unfinished messages. all is
 // true if that reaches the target q.Begin.
-func (s *segment) nextStep(tx *journal.Tx, q *codec.QueueBegin) (step codec.QueueBegin, all bool) {
+func nextStep(tx *journal.Tx, q codec.QueueBegin) (step codec.QueueBegin, all bool) {
 	queueSlot, ok := tx.State.Topics.QueueSlot(q.Topic, q.Queue)
 	if !ok {
-		return *q, true
+		return q, true
 	}
-	step = *q
+	step = q
 	begin := tx.State.Topics.Queue(queueSlot).Begin
 	for _, slot := range tx.State.Leases.SubsOf(q.Topic) {
 		n, dropped := 0, 0
@@ -85,33 +77,51 @@ func (s *segment) nextStep(tx *journal.Tx, q *codec.QueueBegin) (step codec.Queu
 	return step, step.Begin == q.Begin
 }
 
-// hasUncopiedMessage reports whether a group needs an undamaged message below q.Begin that has not been copied forward.
-func (s *segment) hasUncopiedMessage(tx *journal.Tx, q *codec.QueueBegin) (missed bool) {
+// isStillNeeded reports whether advancing a queue to q.Begin would remove a message that a group needs. The plan has
+// dealt with all groups, so such a group has changed during the pass.
+func (d *deletion) isStillNeeded(tx *journal.Tx, q codec.QueueBegin) (needed bool) {
+	queueSlot, ok := tx.State.Topics.QueueSlot(q.Topic, q.Queue)
+	if !ok {
+		return false
+	}
+	if tx.State.Topics.Queue(queueSlot).Begin < q.Begin && partWithoutGroup(tx, q.Topic).Has(d.plan.Keeps) {
+		return true
+	}
 	for _, slot := range tx.State.Leases.SubsOf(q.Topic) {
-		s.eachLive(tx, slot, q, func(m liveMessage) bool {
-			missed = missed || !s.damaged[m.MessageName]
-			return !missed
+		if needed || tx.State.Leases.Position(slot, q.Queue).Next < q.Begin && d.r.holdsData(tx, slot) {
+			return true
+		}
+		d.eachLive(tx, slot, q, func(m liveMessage) bool {
+			needed = !d.damaged[m.MessageName]
+			return !needed
 		})
 	}
+	return needed
+}
+
+// hasNeededCopy reports whether moving the log's start to start would delete the newest copy of an undamaged message
+// that is still needed. Retention copies needed messages forward before it deletes a segment, but an idle group may
+// have started to hold data again since that step.
+func (d *deletion) hasNeededCopy(tx *journal.Tx, start uint64) (missed bool) {
+	tx.State.Topics.CopiesBelow(start, func(m state.CopiedMessage) bool {
+		missed = !d.damaged[m.MessageName] && d.isCopyNeeded(tx, m)
+		return !missed
+	})
 	return missed
 }
 
-// retain appends a RETAIN record that advances the begins of queues, and the log's start if start is not 0. It returns
-// false if the write is refused or the record would remove something that is needed. Above the hard limit, it does not
-// protect the groups' unread and unfinished messages.
-func (s *segment) retain(tx *journal.Tx, queues []codec.QueueBegin, start uint64) bool {
-	for i := range queues {
-		if !s.force && (!s.queueIsRead(tx, &queues[i]) || s.hasUncopiedMessage(tx, &queues[i])) {
-			return false
+// retain appends a RETAIN record that advances the begins of queues, and the log's start if start is not 0. It refuses
+// if the record would remove something that is needed. Above the hard limit, it does not protect the groups' unread and
+// unfinished messages.
+func (d *deletion) retain(tx *journal.Tx, queues []codec.QueueBegin, start uint64) error {
+	if d.plan.Reason != plan.HardLimit {
+		isNeeded := func(q codec.QueueBegin) bool { return d.isStillNeeded(tx, q) }
+		if slices.ContainsFunc(queues, isNeeded) || start > 0 && d.hasNeededCopy(tx, start) {
+			return errInterrupted
 		}
 	}
-	if start > 0 && !s.force && s.hasNeededCopy(tx, start) {
-		s.retrySoon = true
-		return false
-	}
-	if n, _ := tx.State.Delayed.InSegment(s.first); start > 0 && (n > 0 || s.lateChanged(tx)) {
-		s.retrySoon = true
-		return false
+	if n, _ := tx.State.Delayed.InSegment(d.first); start > 0 && (n > 0 || d.lateChanged(tx)) {
+		return errInterrupted
 	}
 	rec := codec.Retain{LogStart: start}
 	for _, q := range queues {
@@ -119,22 +129,22 @@ func (s *segment) retain(tx *journal.Tx, queues []codec.QueueBegin, start uint64
 			rec.Queues = append(rec.Queues, q)
 		}
 	}
-	if len(rec.Queues) > 0 || start > 0 {
-		before := tx.State.Leases.Dropped()
-		if !s.write(tx, maxSmallBytes, func(tx *journal.Tx) {
-			s.r.countUnread(tx, rec.Queues, "--retention-hard-size")
-			tx.Append(&rec)
-		}) {
-			return false
-		}
-		lost := tx.State.Leases.Dropped() - before
-		s.dropped += lost
-		s.r.Retained(rec.Queues, lost)
-		if lost > 0 {
-			tx.Later(func() {
-				s.r.Logger.Warn("retention dropped messages that a group had not finished", "messages", lost)
-			})
-		}
+	if len(rec.Queues) == 0 && start == 0 {
+		return nil
 	}
-	return true
+	before := tx.State.Leases.Dropped()
+	err := d.write(tx, maxSmallBytes, func(tx *journal.Tx) {
+		d.r.countUnread(tx, rec.Queues, "--retention-hard-size")
+		tx.Append(&rec)
+	})
+	if err != nil {
+		return err
+	}
+	lost := tx.State.Leases.Dropped() - before
+	d.dropped += lost
+	d.r.Retained(rec.Queues, lost)
+	if lost > 0 {
+		tx.Later(func() { d.r.Logger.Warn("retention dropped messages that a group had not finished", "messages", lost) })
+	}
+	return nil
 }

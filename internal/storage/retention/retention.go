@@ -1,29 +1,24 @@
 // Package retention deletes old segments of the log without losing messages that a group still needs. It also enforces
 // the age and size limits of topics (topics.go).
 //
-// # When a segment is deleted
+// Segments are deleted oldest first. A review of the oldest one has three steps (review.go):
 //
-// Segments are deleted oldest first. The oldest one is deleted when all of these conditions are met:
-//
-//   - Two snapshots cover its records (journal.Journal.Covered).
-//   - Its messages are older than [Policy.Age], or the log exceeds [Policy.Bytes], or a disk needs room (early.go), or
-//     purges, deletions and limits of topics have left few or none of its messages (sparse.go).
-//   - Every group that holds data has received its messages, and none waits for the first group of its topic, except for
-//     a few that can be copied forward (unread.go, inplace.go). Otherwise the backlogs are reported (kept.go).
+//  1. A survey measures what the segment and the log contain (conditions.go, survey.go, totals.go, backlogs.go). It
+//     finds the messages of each queue in the segment by a binary search of the queue's index (cut.go, late.go).
+//  2. Package plan decides whether the segment is deleted, and what is kept. If it stays, the backlogs that keep it are
+//     reported (kept.go).
+//  3. A deletion carries the plan out (deletion.go).
 //
 // A group holds data forever, unless its rule HoldMs limits the time without a session. The operator is warned before
-// that period ends (groups.go). Above [Policy.HardBytes], the oldest segment is deleted even if a group
-// needs it, and the dropped messages are counted and logged.
+// that period ends (groups.go).
 //
 // # How a segment is deleted
 //
-//  1. A binary search of each queue's index finds the queue's messages in the segment (segment.go).
-//  2. Unfinished messages, which a group has received but not acked, are copied forward: COPY records repeat them at
-//     the end of the log (copy.go). They keep their offset, id and state (docs/decisions/006). needed.go limits how
-//     much is copied. Delayed messages (pending.go, late.go), attempt histories (history.go) and steps (steps.go) are
-//     moved too. If the segment has not expired, so are the results and histories of finished jobs (outcomes.go).
-//  3. RETAIN records advance the first offset, or begin, of each queue, for a batch of queues at a time (remove.go).
-//  4. When those records are durable, the file is deleted. After a crash in between, the next pass deletes it.
+//  1. The messages that the plan keeps are copied forward: COPY records repeat them at the end of the log (unread.go,
+//     gather.go, copy.go). They keep their offset, id and state (docs/decisions/006). Delayed messages (pending.go),
+//     attempt histories (history.go), steps (steps.go) and results (outcomes.go) are moved too.
+//  2. RETAIN records advance the first offset, or begin, of each queue, for a batch of queues at a time (remove.go).
+//  3. When those records are durable, the file is deleted. After a crash in between, the next pass deletes it.
 //
 // # Invariants
 //
@@ -52,7 +47,6 @@ import (
 	"github.com/leasemq/leasemq/internal/storage/reindex"
 	"github.com/leasemq/leasemq/internal/storage/scheduler"
 	"github.com/leasemq/leasemq/internal/storage/stored"
-	"github.com/leasemq/leasemq/internal/system/background"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -71,24 +65,28 @@ type Policy struct {
 // age returns Age, or its default.
 func (p *Policy) age() time.Duration { return cmp.Or(p.Age, DefaultAge) }
 
+// DeletesEarly reports whether the policy lets a nearly full disk override the age.
+func (p *Policy) DeletesEarly() bool { return p.Age == 0 || p.Bytes > 0 }
+
 // DefaultAge is the Policy.Age that 0 selects.
 const DefaultAge = 72 * time.Hour
 
 const (
-	// CopyShare is the divisor for a small share of a segment. Unfinished messages that fill at most 1/CopyShare of a
-	// segment are copied forward without measuring the rest of the log. Even a full disk has room for that much.
-	CopyShare = 8
 	// maxCopies is the most messages that are gathered for one round of copying.
 	maxCopies = 16 << 10
 	// retainBatch is the most queues that one hold of the journal lock processes. dropBatch is the most unfinished
 	// messages that it drops from a group that no longer holds data.
 	retainBatch = 200
 	dropBatch   = 4096
+	// measureBatch is the most offsets of one group that are listed in one hold of the journal lock.
+	measureBatch = 4096
+	// entryBatch is the most index entries that are read at once, and the most offsets that one KEEP record covers.
+	entryBatch = 1024
 	// maxSmallBytes is an upper bound for the size of a record that contains no message.
 	maxSmallBytes = 4 << 10
 	// ReviewEveryMs is the time between two checks of idle groups, and the longest time between two checks of a segment
 	// that had to stay. reviewSoonMs replaces it for the segment if the obstacle is temporary or the disk is nearly
-	// full. A growing log is reviewed sooner (see segment.growthUntilReview).
+	// full. A growing log is reviewed sooner (see growthUntilReview).
 	ReviewEveryMs = 10_000
 	reviewSoonMs  = 1000
 )
@@ -159,12 +157,11 @@ type Retention struct {
 	topics          topicLimits
 	visible         visibleSize
 	unfinished      unfinishedSize
-	unread          unreadSize
 	passes          budget.Passes
 	headroom        budget.Headroom
 	needsRoom       bool   // see NeedsRoom
 	appendedBytes   uint64 // how much the passes have added to the log
-	examined        uint64 // start of the last segment that was examined and had to stay
+	examined        uint64 // start of the oldest segment, if the last review has found that it is not sparse
 	wasShort        bool   // the disk was nearly full at the last Review
 	nextReviewMs    int64  // lease clock of the next review of the oldest segment
 	held            string // see Held
@@ -222,80 +219,3 @@ func (r *Retention) Counts() (segmentsRemoved, copied uint64) {
 // KeptUnread returns how many messages were set aside since the broker started, because a group had not received them
 // when their segment was deleted. Any goroutine may call it.
 func (r *Retention) KeptUnread() uint64 { return r.keptUnread.Load() }
-
-// Outcome is the result of a Review.
-type Outcome uint8
-
-const (
-	Stays     Outcome = iota // the segment is needed or has not expired
-	Removed                  // the segment was deleted, and the next one may be ready too
-	Uncovered                // the segment can be deleted only after newer snapshots
-)
-
-// Review deletes the oldest segment if that is allowed. short means that a disk refuses sends. A segment that must
-// stay is then reviewed more often.
-func (r *Retention) Review(run background.Run, short bool) (Outcome, error) {
-	nowMs := r.Journal.Lease.Now()
-	if nowMs >= r.nextIdleCheckMs {
-		r.nextIdleCheckMs = nowMs + ReviewEveryMs
-		r.WarnIdle()
-	}
-	if short && !r.wasShort {
-		r.nextReviewMs = 0
-	}
-	r.wasShort = short
-	if nowMs < r.nextReviewMs && !r.Grown() && !r.vacated.Load() {
-		return Stays, nil
-	}
-	s := r.oldest(run)
-	vacated := r.vacated.Swap(false)
-	s.examine = vacated || short || s.first != r.examined
-	s.diskLow = short
-	deleted, err := false, s.consultBudget()
-	r.needsRoom = s.needsRoom
-	switch {
-	case err != nil:
-	case s.needsRoom:
-		s, deleted, err = s.retireForRoom()
-	default:
-		deleted, err = s.retire()
-	}
-	r.standbyIsLate.Store(s.standbyIsLate)
-	r.readerIsLate.Store(r.needsRoom && r.log.Held(r.log.SegmentEnd(r.log.First())))
-	if vacated && (!s.examined || s.uncovered) {
-		r.vacated.Store(true) // keep the request until the segment has been examined and is covered
-	}
-	if err != nil {
-		r.examined = 0
-		return Stays, err
-	}
-	if deleted {
-		r.nextReviewMs = 0 // review the next segment at once
-		r.kept.Store(nil)
-		return Removed, nil
-	}
-	s.keepFloor(s.terms.FloorAfter(s.declined || s.kept != nil))
-	if short || r.needsRoom && s.held != "" {
-		err = s.blameAll()
-	}
-	switch {
-	case s.sparse || s.retrySoon: // the next review tries again
-		r.examined = 0
-	case s.examined && !s.uncovered && !s.outcomes.keepSegment: // outcomes expire without a call of Vacate
-		r.examined = s.first
-	}
-	r.nextReviewMs = nowMs + ReviewEveryMs
-	r.nextReviewAt.Store(r.log.Appended() + uint64(s.growthUntilReview()))
-	if s.retrySoon || short || r.needsRoom {
-		r.nextReviewMs = nowMs + reviewSoonMs
-	}
-	if s.held != "" && s.held != r.held {
-		r.warnHeld(s.first, s.held)
-	}
-	r.held = s.held
-	r.kept.Store(s.kept)
-	if s.uncovered {
-		return Uncovered, err
-	}
-	return Stays, err
-}

@@ -7,6 +7,7 @@ import (
 	"github.com/leasemq/leasemq/internal/state/steptable"
 	"github.com/leasemq/leasemq/internal/storage/history"
 	"github.com/leasemq/leasemq/internal/storage/journal"
+	"github.com/leasemq/leasemq/internal/storage/retention/plan"
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
@@ -16,78 +17,65 @@ import (
 // stepsPerWrite and stepBytesPerWrite bound the copies that one hold of the journal lock appends.
 const stepsPerWrite, stepBytesPerWrite = 256, 256 << 10
 
-// eachStep calls visit, without the lock, with the steps that have a record in the log range [first, end), until visit
-// returns false.
-func (r *Retention) eachStep(first, end uint64, visit func([]steptable.Records) bool) (all bool) {
+// eachStep calls visit, without the lock, with the steps that have a record in s, until visit fails.
+func (r *Retention) eachStep(s segment, visit func([]steptable.Records) error) error {
 	for from, more := uint32(0), true; more; more = from != 0 {
 		var list []steptable.Records
-		r.Hold(func(tx *journal.Tx) { list, from = tx.State.Steps.Between(first, end, from, measureBatch) })
-		if !visit(list) {
-			return false
+		r.Hold(func(tx *journal.Tx) { list, from = tx.State.Steps.Between(s.first, s.end, from, measureBatch) })
+		if err := visit(list); err != nil {
+			return err
 		}
 	}
-	return true
+	return nil
 }
 
-// stepBytes estimates the size of copies of the steps in the log range [first, end).
-func (r *Retention) stepBytes(first, end uint64) (bytes int64) {
-	r.eachStep(first, end, func(list []steptable.Records) bool {
+// stepBytes estimates the size of copies of the steps in s.
+func (r *Retention) stepBytes(s segment) (bytes int64) {
+	_ = r.eachStep(s, func(list []steptable.Records) error {
 		for i := range list {
 			bytes += int64(list[i].Bytes)
 		}
-		return true
+		return nil
 	})
 	return bytes
 }
 
-// moveSteps copies the segment's steps forward. It returns false if the segment must stay for now.
-func (s *segment) moveSteps() (ok bool, err error) {
-	r := s.r
-	bytes, smallBytes := r.stepBytes(s.first, s.end), r.log.Recovery().SegmentBytes/CopyShare
-	if bytes == 0 {
-		return true, nil
-	}
-	if !s.sparse && bytes > smallBytes {
-		switch worth, err := s.worthCopying(); {
-		case err != nil:
-			return false, err
-		case !worth && s.force:
-			r.Logger.Error("the log is over its hard limit, so saved steps are deleted and their jobs will be rejected", "bytes", bytes)
-			return true, nil
-		case !worth:
-			s.holdForNeeded()
-			return false, nil
-		}
+// moveSteps copies the segment's steps forward.
+func (d *deletion) moveSteps() error {
+	r := d.r
+	if !d.plan.Keeps.Has(plan.Steps) {
+		r.Logger.Error("the log is over its hard limit, so saved steps are deleted and their jobs will be rejected",
+			"bytes", r.stepBytes(d.segment))
+		return nil
 	}
 	reader := history.Reader{Log: r.log, ReadAt: r.messages.ReadLog}
-	return r.eachStep(s.first, s.end, func(list []steptable.Records) bool {
-		for ok = true; ok && len(list) > 0; {
-			list, ok = s.moveSomeSteps(&reader, list)
+	return r.eachStep(d.segment, func(list []steptable.Records) (err error) {
+		for err == nil && len(list) > 0 {
+			list, err = d.moveSomeSteps(&reader, list)
 		}
-		return ok
-	}), nil
+		return err
+	})
 }
 
-// moveSomeSteps copies the first steps of list, and returns the others. ok is false if the pass must end.
-func (s *segment) moveSomeSteps(reader *history.Reader, list []steptable.Records) (rest []steptable.Records, ok bool) {
+// moveSomeSteps copies the first steps of list, and returns the others.
+func (c *copier) moveSomeSteps(reader *history.Reader, list []steptable.Records) (rest []steptable.Records, err error) {
 	var copies []codec.Step
 	bytes := 0
 	for ; len(list) > 0 && len(copies) < stepsPerWrite && bytes < stepBytesPerWrite; list = list[1:] {
 		step, err := reader.Step(list[0].Position, list[0].Result)
 		switch {
 		case errors.Is(err, mmaplog.ErrClosed), errors.Is(err, mmaplog.ErrRestorePending):
-			s.holdForRead(s.r.messages.Later(err, "position", list[0].Position))
-			return nil, false
+			return nil, readLater(c.r.messages.Later(err, "position", list[0].Position))
 		case err != nil && !errors.Is(err, mmaplog.ErrRemoved):
-			s.r.Logger.Error("a saved step is damaged and cannot be kept", "position", list[0].Position, "error", err)
+			c.r.Logger.Error("a saved step is damaged and cannot be kept", "position", list[0].Position, "error", err)
 		}
 		if step.From != 0 {
 			copies = append(copies, step)
 			bytes += codec.Padded(codec.HeaderBytes + codec.StepFieldBytes + len(step.Name) + len(step.Key) + len(step.Value))
 		}
 	}
-	return list, s.ifCurrent(func(tx *journal.Tx) bool {
-		return s.writeCopy(tx, bytes+maxSmallBytes, func(tx *journal.Tx) {
+	return list, c.ifCurrent(func(tx *journal.Tx) error {
+		return c.writeCopy(tx, bytes+maxSmallBytes, func(tx *journal.Tx) {
 			for i := range copies {
 				if now, ok := tx.State.Steps.RecordsOf(copies[i].Job, copies[i].Hash); ok && now.Position == copies[i].From {
 					tx.Append(&copies[i])

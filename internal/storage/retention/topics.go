@@ -19,7 +19,7 @@ import (
 //     rule of their group.
 //   - Ready, blocked and retrying messages that were copied out of old segments lie below the begin of their queue.
 //     They are older than the rest of the queue, so they are removed first.
-//   - The space of removed messages is freed only when their segments are deleted (see sparse.go).
+//   - The space of removed messages is freed only when their segments are deleted or compacted.
 
 // limitedTopic is a copy of the state of a topic with limits, taken when its pass began.
 type limitedTopic struct {
@@ -111,10 +111,10 @@ func (r *Retention) limitTopic(run background.Run, id uint32, countCopies bool) 
 			trims = append(trims, x)
 		}
 	}
-	if len(trims) == 0 {
-		return nil
+	if len(trims) > 0 {
+		r.trimTopic(run, t, trims)
 	}
-	return r.trimTopic(run, t, trims)
+	return nil
 }
 
 func (r *Retention) limitedTopic(id uint32) (t *limitedTopic, ok bool) {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
 	"github.com/leasemq/leasemq/internal/state"
@@ -96,7 +95,7 @@ func (r *Retention) bytesOf(q state.QueueName, from, end uint64) (bytes, n uint6
 		return 0, 0, nil
 	}
 	for i := range entries[:read] {
-		bytes += uint64(codec.Padded(int(entries[i].Size)))
+		bytes += uint64(logBytes(entries[i]))
 	}
 	return bytes, uint64(read), err
 }
@@ -123,7 +122,7 @@ func (r *Retention) cutCopies(q *topicQueue, total, limit uint64, hasOthers bool
 		for _, m := range batch {
 			if m.Offset >= q.copiesCut {
 				list = append(list, m)
-				bytes += uint64(codec.Padded(int(m.entry.Size)))
+				bytes += uint64(logBytes(m.entry))
 			}
 		}
 		return true
@@ -133,7 +132,7 @@ func (r *Retention) cutCopies(q *topicQueue, total, limit uint64, hasOthers bool
 			break
 		}
 		q.copiesCut = m.Offset + 1
-		bytes -= uint64(codec.Padded(int(m.entry.Size)))
+		bytes -= uint64(logBytes(m.entry))
 	}
 	return bytes
 }
@@ -154,7 +153,7 @@ func (r *Retention) cutOldest(t *limitedTopic, excess, messages uint64) error {
 	heap.Init(&heads)
 	for removed := uint64(0); removed < excess && messages > 1 && len(heads) > 0 && r.Context.Err() == nil; messages-- {
 		h := heads[0]
-		removed += uint64(codec.Padded(int(h.entries[0].Size)))
+		removed += uint64(logBytes(h.entries[0]))
 		h.offset++
 		h.queue.cut = h.offset
 		if h.entries = h.entries[1:]; len(h.entries) == 0 {

@@ -20,25 +20,19 @@ const (
 )
 
 // trimTopic removes the ranges in trims from a topic, one record per hold of the journal lock.
-func (r *Retention) trimTopic(run background.Run, t *limitedTopic, trims []codec.QueueTrim) error {
-	s := r.oldest(run)
+func (r *Retention) trimTopic(run background.Run, t *limitedTopic, trims []codec.QueueTrim) {
+	c := newCopier(pass{r, run}, new(int64))
 	removed, dropped := r.removals(t.id)
 	for len(trims) > 0 {
 		var toCopy []liveMessage
-		if !s.ifCurrent(func(tx *journal.Tx) bool { return s.trimSome(tx, t, &trims, &toCopy) }) {
-			break
-		}
-		if ok, err := s.copySurvivors(toCopy); !ok {
-			if err != nil {
-				return err
-			}
+		err := c.ifCurrent(func(tx *journal.Tx) error { return c.trimSome(tx, t, &trims, &toCopy) })
+		if err != nil || c.copySurvivors(toCopy) != nil { // the next pass goes on
 			break
 		}
 	}
 	removedNow, droppedNow := r.removals(t.id)
 	r.topics.trimmed = r.topics.trimmed || removedNow != removed || droppedNow != dropped
 	r.logLoss(t, removedNow-removed, droppedNow-dropped)
-	return nil
 }
 
 // removals returns how many messages the limits of a topic have removed so far, and how many unfinished messages groups
@@ -54,17 +48,17 @@ func (r *Retention) removals(id uint32) (removed, dropped uint64) {
 }
 
 // trimSome appends one trim record, and removes the completed work from trims. It adds the messages that must be copied
-// before trimming can continue to toCopy. It returns false if the pass must end.
-func (s *segment) trimSome(tx *journal.Tx, t *limitedTopic, trims *[]codec.QueueTrim, toCopy *[]liveMessage) bool {
+// before trimming can continue to toCopy.
+func (c *copier) trimSome(tx *journal.Tx, t *limitedTopic, trims *[]codec.QueueTrim, toCopy *[]liveMessage) error {
 	slot, ok := tx.State.Topics.WithID(t.id)
 	if !ok || tx.State.Topics.At(slot).Rules != t.rules { // the topic was deleted, or its limits changed
-		return false
+		return errInterrupted
 	}
-	if !s.r.mayDrop(tx, maxSmallBytes) {
-		return false
+	if !c.r.mayDrop(tx, maxSmallBytes) {
+		return errNoRoom
 	}
-	_, err := tx.Write(journal.Need{Bytes: maxSmallBytes}, func(tx *journal.Tx) { s.writeTrims(tx, t, trims, toCopy) })
-	return err == nil
+	_, err := tx.Write(journal.Need{Bytes: maxSmallBytes}, func(tx *journal.Tx) { c.writeTrims(tx, t, trims, toCopy) })
+	return err
 }
 
 // mayDrop reports whether bytes can be appended without using the disk space that is reserved for acks.
@@ -73,12 +67,12 @@ func (r *Retention) mayDrop(tx *journal.Tx, bytes int) bool {
 }
 
 // writeTrims appends a record for as many of the first trims as fit in one, and removes the completed work from trims.
-func (s *segment) writeTrims(tx *journal.Tx, t *limitedTopic, trims *[]codec.QueueTrim, toCopy *[]liveMessage) {
+func (c *copier) writeTrims(tx *journal.Tx, t *limitedTopic, trims *[]codec.QueueTrim, toCopy *[]liveMessage) {
 	rec := codec.TopicRules{Op: codec.OpPurge, ID: t.id}
 	var begins []codec.QueueBegin
 	for left := dropBatch; len(*trims) > 0 && len(rec.Trims) < trimBatch && left > 0 && len(*toCopy) == 0; {
 		x := &(*trims)[0]
-		end := s.trimTo(tx, t.id, x, &left, toCopy)
+		end := c.trimTo(tx, t.id, x, &left, toCopy)
 		if end > x.From {
 			rec.Trims = append(rec.Trims, codec.QueueTrim{Queue: x.Queue, From: x.From, Begin: end})
 			queue := tx.State.Topics.Queue(tx.State.Topics.SlotOfQueue(t.id, x.Queue))
@@ -90,16 +84,16 @@ func (s *segment) writeTrims(tx *journal.Tx, t *limitedTopic, trims *[]codec.Que
 	}
 	if len(rec.Trims) > 0 {
 		before := tx.State.Leases.Dropped()
-		s.r.countUnread(tx, begins, "the limits of the topic")
+		c.r.countUnread(tx, begins, "the limits of the topic")
 		tx.Append(&rec)
-		s.r.Retained(begins, tx.State.Leases.Dropped()-before)
+		c.r.Retained(begins, tx.State.Leases.Dropped()-before)
 	}
 }
 
 // trimTo returns the offset up to which one record may trim a queue, and subtracts the unfinished messages that it
 // visits from left. It adds messages that must survive the trim and have no copy to toCopy, and stops before the first
 // of them.
-func (s *segment) trimTo(tx *journal.Tx, topic uint32, x *codec.QueueTrim, left *int, toCopy *[]liveMessage) (end uint64) {
+func (c *copier) trimTo(tx *journal.Tx, topic uint32, x *codec.QueueTrim, left *int, toCopy *[]liveMessage) (end uint64) {
 	end = x.Begin
 	queueSlot, ok := tx.State.Topics.QueueSlot(topic, x.Queue)
 	if !ok {
@@ -115,7 +109,7 @@ func (s *segment) trimTo(tx *journal.Tx, topic uint32, x *codec.QueueTrim, left 
 				return false
 			}
 			m := liveMessage{MessageName: state.MessageName{Topic: topic, Queue: x.Queue, Offset: offset}}
-			if _, copied := tx.State.Topics.CopyAt(queueSlot, offset); copied || s.damaged[m.MessageName] || !tx.State.Leases.Outlasts(slot, x.Queue, offset) {
+			if _, copied := tx.State.Topics.CopyAt(queueSlot, offset); copied || c.damaged[m.MessageName] || !tx.State.Leases.Outlasts(slot, x.Queue, offset) {
 				return true
 			}
 			*toCopy = append(*toCopy, m)
@@ -128,22 +122,27 @@ func (s *segment) trimTo(tx *journal.Tx, topic uint32, x *codec.QueueTrim, left 
 	return end
 }
 
-// copySurvivors copies the messages that must survive a trim to the end of the log. It returns false if the pass must
-// end.
-func (s *segment) copySurvivors(toCopy []liveMessage) (ok bool, err error) {
+// copySurvivors copies the messages that must survive a trim to the end of the log.
+func (c *copier) copySurvivors(toCopy []liveMessage) error {
 	for i := range toCopy {
 		m := &toCopy[i]
-		if !s.locate(m) {
-			return false, nil
+		if err := c.locate(m); err != nil {
+			return err
 		}
-		if !s.ifCurrent(func(tx *journal.Tx) bool { return s.r.mayDrop(tx, int(m.entry.Size)+2*maxSmallBytes) }) {
-			return false, nil
+		err := c.ifCurrent(func(tx *journal.Tx) error {
+			if !c.r.mayDrop(tx, int(copyBytes(m.entry))+2*maxSmallBytes) {
+				return errNoRoom
+			}
+			return nil
+		})
+		if err != nil {
+			return err
 		}
-		if ok, err := s.copyOne(m); !ok {
-			return false, err
+		if err := c.copyOne(m); err != nil {
+			return err
 		}
 	}
-	return true, nil
+	return nil
 }
 
 // topicLoss counts the messages that a topic's limits have removed since the last warning about it.

@@ -36,6 +36,8 @@ var (
 		"Messages that wait for the first group of their topic.")
 	logKept = desc("leasemq_log_kept_bytes",
 		"Log that retention must keep for the largest backlog, if any. The group is empty for a topic without a group.", "group", "topic")
+	logKeptForResults = desc("leasemq_log_kept_for_results_bytes",
+		"Log that retention must keep for results, if they are the largest backlog. The group has the most of them.", "group")
 	messagesOldest = desc("leasemq_messages_ready_oldest_seconds",
 		"Age of the oldest ready message, measured from when it was sent or due.")
 	leaseOldest = desc("leasemq_lease_oldest_seconds",
@@ -84,6 +86,7 @@ func collectGroups(ch chan<- prometheus.Metric, b Broker) {
 	ch <- gauge(messagesForKeys, float64(all.ForKeys))
 	ch <- gauge(messagesUnread, float64(all.Unread))
 	ch <- gauge(logKept, float64(all.KeptLog), all.KeptGroup, all.KeptTopics)
+	ch <- gauge(logKeptForResults, float64(all.ResultsLog), all.ResultsGroup)
 	ch <- gauge(messagesOldest, all.Oldest.Seconds())
 	oldest := time.Duration(0)
 	for _, age := range b.OldestLeases() {
