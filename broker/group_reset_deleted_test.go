@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/storage/retention"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
@@ -66,4 +67,32 @@ func TestResetReportsDeletedMessagesOnlyForTheirTime(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Retention deletes a delayed message with the segment of its record, although it became ready much later.
+func TestResetReportsADeletedMessageThatWasDueAfterItsSegment(t *testing.T) {
+	r := newRig(t, func(o *Options) { o.SegmentBytes = 64 << 10 })
+	c := r.dial()
+	c.createGroup("g", protocol.GroupRules{})
+	c.send("jobs", codec.Message{Body: []byte("late"), Delayed: true, DeliverAt: 30_000})
+	c.keepNothing("jobs")
+	r.fill(c, "filler", 1)
+	r.tickFor(10 * time.Second)
+	beforeDue := r.clock.Wall()
+	r.tickFor(30 * time.Second)
+	afterDue := r.clock.Wall()
+	r.pass(retention.DefaultAge + time.Hour)
+	r.cover()
+	r.pass(2 * retention.ReviewEveryMs * time.Millisecond)
+	if begin, next := r.offsets("jobs"); begin != 1 || next != 1 || r.removed() != 1 {
+		t.Fatalf("the queue has the offsets %d to %d after %d segments were deleted", begin, next, r.removed())
+	}
+	r.again(func(when string) {
+		if ms := r.deletedBeforeMs("jobs", beforeDue, 3); ms <= uint64(beforeDue.UnixMilli()) {
+			t.Errorf("%s: a time before the message was due gets %d", when, ms)
+		}
+		if ms := r.deletedBeforeMs("jobs", afterDue, 3); ms != 0 {
+			t.Errorf("%s: a time after the message was due gets %d", when, ms)
+		}
+	})
 }

@@ -385,6 +385,9 @@ func (st *State) applyGroup(h *codec.Header, r *codec.Group) {
 // applyRetain applies a RETAIN record, which removes old messages. Groups drop those that they have not finished,
 // unless the message has a copy.
 func (st *State) applyRetain(h *codec.Header, r *codec.Retain) {
+	if r.LogStart > 0 {
+		st.noteLateRemovals()
+	}
 	st.Topics.advanceLogStart(r.LogStart, func(topic uint32, q uint16, offset uint64) {
 		if slot, ok := st.Topics.QueueSlot(topic, q); ok && offset < st.Topics.Queue(slot).Begin {
 			st.Leases.DropMessage(topic, q, offset, h.LeaseMs)
@@ -402,6 +405,22 @@ func (st *State) applyRetain(h *codec.Header, r *codec.Retain) {
 			})
 		}
 	}
+}
+
+// noteLateRemovals raises Topic.RemovedMs for the delayed messages that are deleted with the oldest segment, although
+// they became ready after it. The start of the log says nothing about their times.
+func (st *State) noteLateRemovals() {
+	t := st.Topics
+	st.Delayed.Late(t.LogStart(), func(topic uint32, queue uint16, end uint64, firedMs int64) {
+		slot, ok := t.QueueSlot(topic, queue)
+		if !ok {
+			return
+		}
+		if _, isCopied := t.CopyAt(slot, end-1); !isCopied || end <= t.Queue(slot).Begin {
+			x := t.slab.Mut(t.Queue(slot).Topic)
+			x.RemovedMs = max(x.RemovedMs, firedMs)
+		}
+	})
 }
 
 func (st *State) applyKeyLimit(r *codec.KeyLimit, periodMs uint32, stampMs int64) {

@@ -32,8 +32,8 @@ type Topic struct {
 	// Removed counts the messages that the topic's rules have removed. Dropped counts those that a group had not
 	// finished, once for each such group.
 	Removed, Dropped uint64
-	// RemovedMs is a time on the delay clock after which no purge or rule has removed a message, or 0. Snapshots before
-	// format 16 lack it, so it serves only reports and is not hashed.
+	// RemovedMs is a time on the delay clock that bounds the removed messages which the start of the log does not
+	// explain, or 0. Snapshots before format 16 lack it, so it serves only reports and is not hashed.
 	RemovedMs   int64
 	uniqueRules uniqueRuleCounts
 	name        [protocol.MaxWireNameBytes]byte
