@@ -26,6 +26,7 @@ type reply struct {
 	produced int    // the length of output, plus the bytes that Emit has refused
 	forced   error  // see Delivery.forceOutcome
 
+	bodyHash    *[16]byte               // set by Delivery.borrowBody, or nil
 	stepRetries func() (n int, ok bool) // see deliveryInternals.FollowStepRetries
 }
 
@@ -72,13 +73,34 @@ func (d *Delivery) origin() []byte {
 	if d.session == nil { // a handler's unit test has built the Delivery
 		return nil
 	}
-	body, err := d.Body()
-	if err != nil {
-		return nil
+	r := d.ensureReply()
+	r.mu.Lock()
+	hash := r.bodyHash
+	r.mu.Unlock()
+	if hash == nil {
+		body, err := d.Body()
+		if err != nil {
+			return nil
+		}
+		hash = new(protocol.HashOfBody(body))
 	}
-	o := protocol.Origin{BodyHash: protocol.HashOfBody(body), Tag: d.Tag()}
+	o := protocol.Origin{BodyHash: *hash, Tag: d.Tag()}
 	o.Token, _ = d.Property(protocol.TokenProperty)
 	return o.Encode()
+}
+
+// borrowBody is Body for a handler that does not keep a large body in memory. It hashes such a body at once, because
+// many jobs can end together, and each would otherwise expand its body again for its result.
+func (d *Delivery) borrowBody() ([]byte, error) {
+	d.unpinBody()
+	body, err := d.Body()
+	if err == nil && d.hasLargeCompressedBody() {
+		r, hash := d.ensureReply(), protocol.HashOfBody(body)
+		r.mu.Lock()
+		r.bodyHash = &hash
+		r.mu.Unlock()
+	}
+	return body, err
 }
 
 func (r *reply) setResult(kind protocol.ResultKind, data, origin []byte) {

@@ -157,7 +157,7 @@ func (d deliveryInternals) ChangeSteps(ctx context.Context, changes []stepChange
 
 func (d deliveryInternals) ExpandedBodyBytes() int { return d.Owner.expandedBodyBytes() }
 
-func (d deliveryInternals) UnpinBody() { d.Owner.unpinBody() }
+func (d deliveryInternals) BorrowBody() ([]byte, error) { return d.Owner.borrowBody() }
 
 func (d deliveryInternals) ForceOutcome(err error) { d.Owner.forceOutcome(err) }
 

@@ -10,6 +10,9 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/plumbing"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 const (
@@ -192,6 +195,39 @@ func TestABatchThatIsFullOfExpandedBytesDoesNotWait(t *testing.T) {
 		})
 		if want := []batch{{4, 0}, {1, 10 * time.Second}}; !slices.Equal(got, want) {
 			t.Errorf("the batches are %v, want %v", got, want)
+		}
+	})
+}
+
+func TestAResultDoesNotExpandABorrowedBodyAgain(t *testing.T) {
+	inHouse(t, func(t *testing.T, h *house) {
+		c, _ := h.process()
+		defer c.Close()
+		h.createJobs(c, client.GroupOptions{})
+		sent := make([]byte, hugeBodyBytes)
+		h.sendCopies(c, 1, client.Message{Body: sent})
+		var id client.MessageID
+		k := c.Consumer("g", "jobs", client.ConsumerOptions{})
+		runUntilAcked(t, k, 1, func(ctx context.Context) error {
+			return k.Run(ctx, func(_ context.Context, d *client.Delivery) error {
+				id = d.ID
+				if body, err := clienthook.Of(d).BorrowBody(); len(body) != hugeBodyBytes {
+					t.Errorf("the body has %d bytes: %v", len(body), err)
+				}
+				var before, after runtime.MemStats
+				runtime.GC()
+				runtime.ReadMemStats(&before)
+				err := d.SetResult([]byte("result"))
+				runtime.ReadMemStats(&after)
+				if allocated := after.TotalAlloc - before.TotalAlloc; allocated >= hugeBodyBytes {
+					t.Errorf("SetResult allocated %d MiB", allocated>>20)
+				}
+				return err
+			})
+		})
+		origin, _, err := plumbing.OriginOfResult(t.Context(), c, "jobs", "g", id)
+		if origin.BodyHash != protocol.HashOfBody(sent) {
+			t.Errorf("the result has the origin %+v: %v", origin, err)
 		}
 	})
 }

@@ -248,8 +248,7 @@ func (c *child) readBody(ctx context.Context, d *client.Delivery) (small []byte,
 	case <-ctx.Done():
 		return nil, nil, context.Cause(ctx)
 	}
-	clienthook.Of(d).UnpinBody()
-	body, err := d.Body()
+	body, err := clienthook.Of(d).BorrowBody()
 	return nil, &largeBody{read: d.Body, isText: utf8.Valid(body)}, err
 }
 
