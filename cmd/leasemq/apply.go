@@ -230,8 +230,9 @@ The file omits the rules of groups that come from defaults, profiles or workers,
 'leasemq apply'. It includes the schedules of tasks, which then override those in the code.
 
 The broker keeps only hashes of a filter's tags. If their names cannot be found (see 'leasemq group filter --help'), the
-command prints the file without that binding, and exits with 1. The action log has the names of only the first 100 filters
-that one 'leasemq apply' has set, so keep the file that you have applied.`,
+command prints the file without that binding. It then exits with 1 if an operator has set the filter. Consumers create the
+other bindings again. The action log has the names of only the first 100 filters that one 'leasemq apply' has set, so keep
+the file that you have applied.`,
 		Example: "  leasemq export > queues.yaml",
 		Args:    noArguments,
 		RunE: a.connects(func(ctx context.Context, c *client.Client, _ []string) error {

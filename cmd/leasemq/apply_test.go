@@ -387,16 +387,21 @@ func TestApplyReadsALargeExport(t *testing.T) {
 	})
 }
 
-func TestExportFailsIfTheTagsOfAFilterAreUnknown(t *testing.T) {
+func TestExportFailsOnlyIfTheTagsOfAnOperatorsFilterAreUnknown(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		b := newBroker(t)
 		at(t, b, "x\n", "send", "--topic", "t", "--tag", "seen")
 		at(t, b, "", "pop", "--topic", "t", "--group", "known", "--tag", "seen", "--create", "--until-empty")
 		at(t, b, "", "pop", "--topic", "t", "--group", "unknown", "--tag", "seen,unseen", "--create", "--until-empty")
 		r := leasemq(t, nil, "export", "--addr", b.Addr)
-		if r.code != exitError || strings.Count(r.stdout, "tags: ") != 1 || !strings.Contains(r.stdout, "t: {initial-tags: [seen]}") ||
+		if r.code != 0 || strings.Count(r.stdout, "tags: ") != 1 || !strings.Contains(r.stdout, "t: {initial-tags: [seen]}") ||
 			!strings.Contains(r.stderr, "group unknown to topic t is left out") {
-			t.Errorf("got %+v", r)
+			t.Errorf("with a consumer's filter, got %+v", r)
+		}
+		at(t, b, "", "group", "filter", "unknown", "--topic", "t", "--keep")
+		r = leasemq(t, nil, "export", "--addr", b.Addr)
+		if r.code != exitError || strings.Count(r.stdout, "tags: ") != 1 || !strings.Contains(r.stderr, "missing bindings is 1") {
+			t.Errorf("with an operator's filter, got %+v", r)
 		}
 		if got := applied(t, b, r.stdout).stdout; got != "nothing to change\n" {
 			t.Errorf("applying the export printed\n%s", got)

@@ -21,7 +21,7 @@ import (
 // The broker keeps only hashes of tags.
 type FindTags func(ctx context.Context, group, topic string) (tags []string, unknown int, err error)
 
-// ErrIncomplete means that an export lacks bindings, because the tags of their filters were not found.
+// ErrIncomplete means that an export lacks bindings whose filters an operator has set, because their tags were not found.
 var ErrIncomplete = errors.New("the export is incomplete")
 
 // Export returns a manifest of everything that the user may see, sorted by name. It omits the rules of groups that
@@ -82,7 +82,7 @@ type exporter struct {
 	findTags   FindTags
 	text       bytes.Buffer
 	warnings   []string
-	numOmitted int // bindings
+	numOmitted int // bindings with an operator's filter
 
 	withAllRules bool // see Definitions
 }
@@ -231,9 +231,13 @@ func (e *exporter) writeBinding(ctx context.Context, group, topic string, isOper
 		return fmt.Errorf("reading the filter of group %s on topic %s: %w", group, topic, err)
 	case unknown > 0 || slices.ContainsFunc(tags, func(tag string) bool { return !utf8.ValidString(tag) }):
 		// With some of the tags, or without any, the file would give the group other messages.
-		e.numOmitted++
-		e.warn(3, "the binding of group %s to topic %s is left out, because not all tags of its filter are known by name; "+
-			"see 'leasemq group filter --help'", group, topic)
+		advice := "the group's consumers create it again when they start"
+		if isOperatorsFilter {
+			e.numOmitted++
+			advice = "see 'leasemq group filter --help'"
+		}
+		e.warn(3, "the binding of group %s to topic %s is left out, because not all tags of its filter are known by name; %s",
+			group, topic, advice)
 	case isLeftToWorkers: // with "tags", the file would later remove those that workers have added
 		e.line(3, "%s: {initial-tags: %s}", quote(topic), listText(sortedSet(tags)))
 	default:
