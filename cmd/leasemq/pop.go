@@ -187,6 +187,13 @@ func (p *popping) run(ctx context.Context) error {
 	for left := p.flags.max; left > 0 && !p.readerGone(); {
 		hadUnacked := p.hasUnacked()
 		batch, err := p.pop(ctx, min(left, size))
+		if refusal, ok := errors.AsType[*client.StatusError](err); ok && refusal.Status == client.StatusLimitExceeded && hadUnacked {
+			// That pop did not wait, and the limit may end within --await.
+			if err := p.ackLast(ctx); err != nil {
+				return err
+			}
+			continue
+		}
 		if err != nil {
 			return errors.Join(err, p.ackLast(ctx))
 		}

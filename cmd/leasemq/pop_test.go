@@ -7,6 +7,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"os"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -463,6 +464,32 @@ func TestPopLeasesButDoesNotPrintTheNextBatchDuringAnAck(t *testing.T) {
 		}
 		if again := at(t, b, "", popUntilEmpty...); again.stdout != "" {
 			t.Errorf("these messages were not acked: %q", again.stdout)
+		}
+	})
+}
+
+// GOMEMLIMIT is global, so this test cannot use simulate, which makes it parallel.
+func TestPopAwaitsTheEndOfAHoldOnNewKeys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(time.Until(simulationStart))
+		networks.set(t, new(network))
+		const memoryBytes, numKeys = 4 << 20, 6000 // about 4,400 keys fit
+		b := func() *simulatedBroker {
+			defer debug.SetMemoryLimit(debug.SetMemoryLimit(memoryBytes))
+			return newBroker(t)
+		}()
+		var jobs strings.Builder
+		for key := range numKeys {
+			fmt.Fprintf(&jobs, `{"body":"x","order_key":"%d"}`+"\n", key)
+		}
+		at(t, b, "", "group", "create", "g", "--max-key-rate", "1/5s")
+		at(t, b, jobs.String(), "send", "--topic", "t", "--format", "jsonl")
+		r := at(t, b, "", "pop", "--topic", "t", "--group", "g", "--until-empty", "--await", "10s")
+		if n := strings.Count(r.stdout, "\n"); n != numKeys {
+			t.Errorf("pop has printed %d messages, want %d", n, numKeys)
+		}
+		if !strings.Contains(b.log.String(), "keys that wait for their rate") {
+			t.Error("the keys have not reached the limit")
 		}
 	})
 }
