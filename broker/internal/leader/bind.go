@@ -86,7 +86,7 @@ func (sb *subscriptions) handleSubscribe(o *request.Request, r *protocol.Subscri
 			}
 		}
 		if version < 3 {
-			start.deletedBeforeMs = 0
+			start = start.withoutWarning()
 		}
 		return sb.bindGroup(&b, filterHashes(r.Tags), start)
 	})

@@ -54,6 +54,12 @@ type foundStart struct {
 	deletedBeforeMs uint64 // see protocol.StartOutcome
 }
 
+// withoutWarning returns the start for a client whose version of the protocol cannot report deleted messages.
+func (s foundStart) withoutWarning() foundStart {
+	s.deletedBeforeMs = 0
+	return s
+}
+
 // searchTime finds the start at a time on the delay clock. It reads the log, so a worker calls it without the lock.
 func (sb *subscriptions) searchTime(topic uint32, spans []node.QueueSpan, ms int64) (foundStart, error) {
 	offsets, err := sb.SearchTime(topic, spans, ms)
