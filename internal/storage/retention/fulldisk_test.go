@@ -233,6 +233,17 @@ func TestHistoriesOfUnequalSizeAreCopiedOnAFullDiskIfTheyFit(t *testing.T) {
 	r.expectOnFullDisk(retention.Removed, messages)
 }
 
+func TestAFullDiskNamesTheBacklogThatIsBeingCopied(t *testing.T) {
+	r := newRig(t, retention.Policy{})
+	r.subscribe(0, protocol.GroupRules{})
+	r.lease(0, r.old, 0)
+	r.sendDeleted(10)
+	r.expectOnFullDisk(retention.Removed, r.old)
+	if kept := r.ret.Kept(); kept == nil || kept.Group != "billing" {
+		t.Errorf("the log is kept for %+v, want the group billing", kept)
+	}
+}
+
 // The hard limit allows copies of only an eighth of the segment here, so the disk needs room only for those.
 func TestHardLimitNeedsRoomOnlyForTheMessagesThatItKeeps(t *testing.T) {
 	r := newRig(t, retention.Policy{HardBytes: journaltest.SegmentBytes})

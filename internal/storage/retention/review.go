@@ -49,9 +49,8 @@ func (r *Retention) Review(run background.Run, short bool) (Outcome, error) {
 	r.standbyIsLate.Store(errors.Is(err, errConnectedStandby))
 	r.readerIsLate.Store(r.needsRoom && r.log.Held(r.log.SegmentEnd(r.log.First())))
 	if err == nil {
-		r.nextReviewMs = 0 // review the next segment at once
-		r.kept.Store(nil)
-		return Removed, nil
+		r.nextReviewMs = 0                        // review the next segment at once
+		return Removed, r.explain(s, &obstacle{}) // senders that outrun the copying need to know what is copied
 	}
 	stay, isObstacle := errors.AsType[*obstacle](err)
 	if vacated && (!isObstacle || stay.temporary || stay.uncovered || stay == errActive) {

@@ -149,7 +149,9 @@ func (d decision) makeRoom() Plan {
 // enforceHardLimit deletes the segment even if groups need it. It keeps as much as pays, and always the delayed messages.
 func (d decision) enforceHardLimit() Plan {
 	for _, keeps := range [...]Parts{Jobs, Jobs &^ InPlace, Jobs &^ AllUnread} {
-		if p := d.delete(HardLimit, keeps); p.Obstacle == NoObstacle || p.Obstacle == NoRoom {
+		// It waits for room only if that much can be kept below the limit.
+		p := d.delete(HardLimit, keeps)
+		if p.Obstacle == NoObstacle || p.Obstacle == NoRoom && d.InLog(keeps).CopyBytes <= d.halfOfLog() {
 			return p
 		}
 	}
