@@ -185,6 +185,11 @@ func (d *lockstep) randomTags(group, topic string) (tags []string) {
 	if d.rnd.IntN(2) == 0 {
 		return nil
 	}
+	return d.atLeastFilter(group, topic, tags)
+}
+
+// atLeastFilter returns the group's filter if tags are a part of it, and otherwise tags.
+func (d *lockstep) atLeastFilter(group, topic string, tags []string) []string {
 	if sub := d.m.groups[group].subs[topic]; sub != nil && len(tags) > 0 &&
 		!slices.ContainsFunc(tags, func(tag string) bool { return !slices.Contains(sub.filter, tag) }) {
 		return slices.Clone(sub.filter) // the model sets no jobs aside; group_other_tags_test.go covers that

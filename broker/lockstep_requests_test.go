@@ -252,6 +252,7 @@ func (d *lockstep) stepPop() {
 		if d.rnd.IntN(10) == 0 {
 			req.Topic = topic
 		}
+		req.FilterTags = d.atLeastFilter(x.group, req.Topic, req.FilterTags) // the filter may have grown since
 	case p < 10:
 		req.Slot, req.Sequence = d.slotOf(x, slot), max(slot.sequence+uint64(d.rnd.IntN(6)), 2)-2+uint64(d.rnd.IntN(2))
 	default:
