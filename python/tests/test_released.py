@@ -24,6 +24,8 @@ TESTS_OF_CHANGED_BINARY = [
 TESTS_OF_CHANGED_BEHAVIOR = [
     *TESTS_OF_CHANGED_BINARY,
     "test_wire.py::test_hello",
+    # It drives the private has_tag, which now goes on to ask for the origin of the result.
+    "test_wire.py::test_a_search_that_the_broker_gives_up_leaves_the_task_unchecked",
 ]
 """The tests of the release that this package fails on purpose."""
 
