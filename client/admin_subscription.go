@@ -99,8 +99,8 @@ func warnOfDeletedStart(log *slog.Logger, deletedBeforeMs uint64, attributes ...
 		append(attributes, "deleted_before", protocol.TextOfMoment(deletedBeforeMs))...)
 }
 
-// startOutcome handles the push START_OUTCOME. Only the first push to a run or a session counts, because the broker repeats
-// it after a restart or for a new session, when the group is bound.
+// startOutcome handles the push START_OUTCOME. Only the first push to a run or a session counts, because the broker
+// repeats it after a restart or for a new session, when the group is bound.
 func (c *Client) startOutcome(m protocol.StartOutcome) {
 	c.mu.Lock()
 	s := c.sessions[m.Session]

@@ -46,7 +46,8 @@ type call struct {
 	// sharesWrite means that submit does not wake the writer, so that the owner's next call can be in the same write.
 	// The owner must call link.wakeWriter afterwards.
 	sharesWrite bool
-	// version3Bytes is the length of the frame's end that needs version 3 of the protocol. An older broker does not get it.
+	// version3Bytes is the length of the frame's end that needs version 3 of the protocol. An older broker does not get
+	// it.
 	version3Bytes int
 	// borrowed is the connection that submit has borrowed for wait.
 	borrowed *conn

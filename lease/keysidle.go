@@ -3,8 +3,8 @@ package lease
 import "container/heap"
 
 // A key without messages is idle while its rate forbids the next start, and lapsed afterwards. It is removed only once a
-// grant has recorded that time, so that every node has the same state. The memory budget counts only the idle keys, because
-// a group that is held back for them gets no grant, and the next grant frees the lapsed ones.
+// grant has recorded that time, so that every node has the same state. The memory budget counts only the idle keys,
+// because a group that is held back for them gets no grant, and the next grant frees the lapsed ones.
 
 // idleKey names a key that has no messages left. Its activeKey is kept until its rate no longer delays the next start.
 type idleKey struct {
@@ -64,8 +64,8 @@ func (t *Table) updateIdleKeys(group uint32) {
 }
 
 // forgetIdleKeys handles up to limit keys that have lapsed at nowMs, and removes those whose rate can no longer delay a
-// grant. Such a key behaves like an unknown one, so the nodes of a cluster need not remove it at the same time. It reports
-// whether work remains.
+// grant. Such a key behaves like an unknown one, so the nodes of a cluster need not remove it at the same time. It
+// reports whether work remains.
 func (t *Table) forgetIdleKeys(nowMs int64, limit int) (more bool) {
 	for ; len(t.lapsedKeys) > 0 && !t.delaysStarts(t.lapsedKeys[0].nextUs); t.lapsedKeys = t.lapsedKeys[1:] {
 		if limit--; limit < 0 {
@@ -107,8 +107,8 @@ func (t *Table) forgetKey(idle idleKey) {
 // IdleKeys returns the number of keys, in all groups, that have no messages and wait for their rate.
 func (t *Table) IdleKeys() int { return len(t.idleKeys) }
 
-// WaitingKeys returns a group's part of IdleKeys, and the number of its key queues that have messages to deliver. It reads
-// each cursor of the group.
+// WaitingKeys returns a group's part of IdleKeys, and the number of its key queues that have messages to deliver. It
+// reads each cursor of the group.
 func (t *Table) WaitingKeys(group uint32) (idle, keyQueues int) {
 	for _, slot := range t.ofGroup[group] {
 		for _, ci := range t.queues[slot] {

@@ -132,15 +132,6 @@ func (t *Table) MoveResult(r *codec.ResultCopy, position uint64) {
 	}
 }
 
-// ResultsBetween returns the log positions of the results that lie in the range [first, end), and that have not expired
-// at nowMs on the lease clock. It continues at from and stops at next, as NotesBetween does.
-func (t *Table) ResultsBetween(first, end uint64, nowMs int64, from uint32, limit int) (positions []uint64, next uint32) {
-	next = t.EachResultBetween(first, end, nowMs, from, limit, func(x PlacedResult) {
-		positions = append(positions, x.Position)
-	})
-	return positions, next
-}
-
 // PlacedResult says where the log has a result, and whose it is.
 type PlacedResult struct {
 	Position     uint64
@@ -148,7 +139,9 @@ type PlacedResult struct {
 	SinceMs      int64  // when it was stored, on the lease clock
 }
 
-// EachResultBetween is like ResultsBetween, but calls visit for each result. visit must not change the table.
+// EachResultBetween calls visit with the results that lie in the log range [first, end), and that have not expired at
+// nowMs on the lease clock. It continues at from and stops at next, as NotesBetween does. visit must not change the
+// table.
 func (t *Table) EachResultBetween(
 	first, end uint64, nowMs int64, from uint32, limit int, visit func(PlacedResult),
 ) (next uint32) {

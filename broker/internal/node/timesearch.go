@@ -30,8 +30,9 @@ func (rd *Reader) SearchTime(topic uint32, spans []QueueSpan, ms int64) ([]uint6
 	return starts, nil
 }
 
-// DeletedBefore takes a result of SearchTime, and returns 0 if the queues have every message since ms. Otherwise it returns
-// the wall time from which they do. The times of deleted messages are unknown, so that is an upper bound. It takes the lock.
+// DeletedBefore takes a result of SearchTime, and returns 0 if the queues have every message since ms. Otherwise it
+// returns the wall time from which they do. The times of deleted messages are unknown, so that is an upper bound. It
+// takes the lock.
 func (rd *Reader) DeletedBefore(topic uint32, spans []QueueSpan, starts []uint64, ms int64) (wallMs uint64) {
 	if ms <= rd.DelayMs(1) { // such a time stands for the oldest stored message
 		return 0

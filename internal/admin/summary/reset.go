@@ -86,7 +86,8 @@ func queuesToSkip(
 	return queues, nil
 }
 
-// DeletedMessages returns a warning if a reset goes to a time since which messages may have been deleted, and otherwise "".
+// DeletedMessages returns a warning if a reset goes to a time since which messages may have been deleted, and otherwise
+// "".
 func DeletedMessages(list []client.ResetQueue) string {
 	var parts []string
 	for _, x := range list {

@@ -83,7 +83,8 @@ func (x *exchange) knownDifferences(ctx context.Context, first *client.SendResul
 }
 
 // differingParts returns in which of "body" and "tag" the duplicate m differs from the first message with its key. It
-// returns nothing if the topic compares only keys, and an error if they cannot be compared. group has the first one's result.
+// returns nothing if the topic compares only keys, and an error if they cannot be compared. group has the first one's
+// result.
 func (x *exchange) differingParts(
 	ctx context.Context, first *client.SendResult, m *client.Message, group string,
 ) (parts []string, err error) {
@@ -110,8 +111,8 @@ func (x *exchange) differingParts(
 	return parts, nil
 }
 
-// originOf describes the message that a duplicate refers to. If that is gone or damaged, it asks the message's result in a
-// group, and returns the error 422 if there is none that knows.
+// originOf describes the message that a duplicate refers to. If that is gone or damaged, it asks the message's result
+// in a group, and returns the error 422 if there is none that knows.
 func (x *exchange) originOf(ctx context.Context, first *client.SendResult, group string) (protocol.Origin, error) {
 	stored, err := x.readFirst(ctx, first)
 	refusal, refused := errors.AsType[*client.StatusError](err)
