@@ -2,6 +2,7 @@ package bench
 
 import (
 	"fmt"
+	"math"
 	"strconv"
 	"strings"
 	"time"
@@ -110,6 +111,26 @@ func (r *Report) judge(goals []Goal) {
 	for _, g := range append(goals[:len(goals):len(goals)], r.always...) {
 		r.Goals = append(r.Goals, r.results(g)...)
 	}
+}
+
+// judgeRate adds the goal that the run keeps up with --rate.
+func (run *Run) judgeRate() {
+	for _, l := range run.report.Lanes {
+		if run.Rate > 0 && (l.Name == "send" && l.Main || l.Name == "send_to_handler") {
+			reached, needed := run.paceOf(&l.Rate)
+			run.report.Goals = append(run.report.Goals, Goal{Lane: l.Name, Metric: "rate", Bound: needed}.evaluate(reached))
+		}
+	}
+}
+
+// paceOf returns the rate of a lane's answers, and the lowest rate at which the lane keeps up with --rate.
+func (run *Run) paceOf(l *Rate) (reached, needed float64) {
+	offered := float64(run.Rate)
+	needed = keptUpShare * offered
+	if run.WarmUp > 0 && l.Messages > 0 { // one batch may have been counted in the warm-up
+		needed = max(min(needed, offered-float64(run.Batch)/l.Seconds), 0)
+	}
+	return max(l.MessagesPerS, l.Answered), math.Floor(100*needed) / 100
 }
 
 // results evaluates a goal, once for each lane to which it applies.

@@ -34,6 +34,7 @@ var laneMeanings = map[string]string{
 // counterLabels has the plain name of each counter. A counter with an empty label appears only in JSON and in goals.
 var counterLabels = map[string]string{
 	"sent":                     "messages sent",
+	"unsent":                   "messages not sent in time",
 	"settled":                  "messages acked",
 	"left":                     "messages unacked at the end",
 	"cut_off":                  "messages unfinished at the end",

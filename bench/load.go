@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"iter"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
@@ -48,8 +49,9 @@ type load struct {
 
 	sending, toHandler, hold *Lane
 
-	sent  atomic.Uint64
-	first rig.FirstError
+	pace         *pacer // says only when to skip a message, because each producer has its own share
+	sent, unsent atomic.Uint64
+	first        rig.FirstError
 
 	total  int // the number of messages to send
 	ledger loadLedger
@@ -67,6 +69,7 @@ func (run *Run) load(ctx context.Context, h handling) error {
 	if run.Size < loadHead+loadTail || run.Rate < 1 || run.Duration <= 0 || h.workers < 1 || h.prefetch < 0 {
 		return &SettingError{fmt.Errorf("--rate, --duration, --workers or --prefetch is too small, or --size is below %d", loadHead+loadTail)}
 	}
+	run.Batch = 1
 	l := &load{Run: run, handling: h, filler: run.body(run.Size-loadHead-loadTail, 3)}
 	if h.awaitAnswers { // the first lane is the top level of the JSON report
 		l.sending, l.toHandler = run.Lane("send", true), run.Lane("send_to_handler", false)
@@ -105,6 +108,7 @@ func (l *load) run(ctx context.Context, producers, consumers []*client.Client) e
 	defer ended()
 	l.ended = ended
 	l.Begin(loadLead) // start the consumers before the first message is due
+	l.pace = l.pacer()
 	takers := make([]*loadTaker, max(len(consumers), l.Topics))
 	var taking, sending sync.WaitGroup
 	for i := range takers {
@@ -161,13 +165,30 @@ type sendGroup interface {
 	Wait(context.Context) error
 }
 
-// send sends this producer's share of the messages, which is every Producers-th one, each at its due time.
+// numbersOf yields a producer's share of the messages, which is every Producers-th one, except those for which it is
+// too late.
+func (l *load) numbersOf(producer int) iter.Seq[int] {
+	return func(yield func(int) bool) {
+		for number := producer; number < l.total; number += l.Producers {
+			switch now := time.Now(); {
+			case l.pace.skips(now, uint64(number)):
+			case l.pace.isOver(now):
+				l.unsent.Add(uint64((l.total - number + l.Producers - 1) / l.Producers))
+				return
+			case !yield(number):
+				return
+			}
+		}
+	}
+}
+
+// send sends this producer's share of the messages, each at its due time.
 func (l *load) send(ctx context.Context, producer int, sends sendGroup) {
 	body := make([]byte, l.Size)
 	copy(body[loadHead:], l.filler)
 	record, topics := l.sending.Recorder(), l.topics()
 	timer := rig.SendTimer{Sleep: sleepAtLeastOneTick}
-	for number := producer; number < l.total; number += l.Producers {
+	for number := range l.numbersOf(producer) {
 		due := l.dueTime(uint64(number))
 		start, err := timer.Wait(ctx, due)
 		if err != nil {
@@ -192,7 +213,7 @@ func (l *load) sendAndWait(ctx context.Context, producer int, p *client.Producer
 	copy(message.Body[loadHead:], l.filler)
 	record, topics := l.sending.Recorder(), l.topics()
 	var timer rig.SendTimer
-	for number := producer; number < l.total; number += l.Producers {
+	for number := range l.numbersOf(producer) {
 		due := l.dueTime(uint64(number))
 		start, err := timer.Wait(ctx, due)
 		if err != nil {
@@ -280,6 +301,7 @@ func (l *load) report(takers []*loadTaker, aborted bool) {
 		l.Count("cut_off", open)
 		open = 0
 	}
+	l.MustBeZero("unsent", l.unsent.Load())
 	l.MustBeZero("lost", open)
 	l.MustBeZero("settled_twice", l.twice.Load())
 	l.MustBeZero("corrupt", l.corrupt.Load())

@@ -42,3 +42,6 @@ func thisMachine(dir, version string) Machine {
 	m.look(dir)
 	return m
 }
+
+// isInMemory reports whether the temporary directories have no disk behind them.
+func (m *Machine) isInMemory() bool { return m.Filesystem == "tmpfs" || m.Filesystem == "ramfs" }

@@ -1,10 +1,13 @@
 package bench
 
 import (
+	"context"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/leasemq/leasemq/client"
 )
 
 func TestDue(t *testing.T) {
@@ -139,4 +142,46 @@ func TestTheWarmUpIsNotCounted(t *testing.T) {
 			t.Errorf("%+v", r)
 		}
 	})
+}
+
+// slowProducer takes 2 ms for each message.
+type slowProducer struct{}
+
+func (slowProducer) Wait(context.Context) error { return nil }
+
+func (slowProducer) SendAsync(_ context.Context, _ *client.Message, done func(client.SendResult, error)) error {
+	time.Sleep(2 * time.Millisecond)
+	done(client.SendResult{}, nil)
+	return nil
+}
+
+func TestAnOverloadedRunEndsSoonWithItsTrueRate(t *testing.T) {
+	const offered, possible = 8000, 500
+	for name, send := range map[string]func(context.Context, *Run, *Lane) (unsent uint64){
+		"single messages": func(ctx context.Context, run *Run, lane *Lane) uint64 {
+			l := &load{Run: run, total: 3 * offered, pace: run.pacer(), sending: lane}
+			l.send(ctx, 0, slowProducer{})
+			return l.unsent.Load()
+		},
+		"batches": func(_ context.Context, run *Run, lane *Lane) uint64 {
+			p := run.pacer()
+			for due, n := p.next(time.Now(), 1); n > 0; due, n = p.next(time.Now(), 1) {
+				time.Sleep(2 * time.Millisecond)
+				lane.Recorder().Record(due, time.Since(due), n)
+			}
+			return p.unsent()
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			run := &Run{Settings: Settings{Size: 64, Rate: offered, Producers: 1, Topics: 1, Duration: time.Second}}
+			run.began, run.from = time.Now(), time.Now().Add(2*time.Second)
+			lane := run.Lane("send", true)
+			lane.begin(run.from)
+			unsent := send(t.Context(), run, lane)
+			r := lane.rate()
+			if r.MessagesPerS != possible || r.Seconds != (run.Duration+overtime).Seconds() || r.Messages+unsent != offered {
+				t.Errorf("%s: %d unsent, and %+v", name, unsent, r)
+			}
+		})
+	}
 }

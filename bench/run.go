@@ -120,6 +120,7 @@ func execute(ctx context.Context, w Workload, f *Flags, setup Setup, rest foreca
 		cleanUp(watched, func(ctx context.Context) { run.removeTemporary(ctx, temporary) })
 	}
 	run.report.judge(setup.Goals)
+	run.judgeRate()
 	run.summarize(w, err)
 	switch {
 	case run.child == nil:
@@ -208,7 +209,21 @@ func (run *Run) until() time.Time {
 
 // pacer returns a pacer for the run's rate, duration and number of messages.
 func (run *Run) pacer() *pacer {
-	return newPacer(run.began, run.until(), run.Rate, run.Messages)
+	p := newPacer(run.began, run.until(), run.Rate, run.Messages)
+	if run.Messages == 0 { // --messages counts those of the warm-up too
+		p.from = run.from
+	}
+	return p
+}
+
+// sendPaced sends the run's messages at its rate, and counts those for which the time ran out.
+func (run *Run) sendPaced(ctx context.Context, s *sending) error {
+	p := run.pacer()
+	err := s.run(ctx, p)
+	if err == nil && run.Rate > 0 {
+		run.MustBeZero("unsent", p.unsent())
+	}
+	return err
 }
 
 // stopSampler ends the time series, if Begin has started it.

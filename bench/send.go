@@ -74,7 +74,7 @@ func (w *sendWorkload) Run(ctx context.Context, run *Run) error {
 		}
 	}
 	err = run.besideHeartbeats(ctx, clients[0], func() error {
-		if err := s.run(ctx, run.pacer()); err != nil {
+		if err := run.sendPaced(ctx, s); err != nil {
 			return err
 		}
 		return run.flush(ctx, clients[0], lane)

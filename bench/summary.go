@@ -53,10 +53,13 @@ func (run *Run) brokerPhrase() string {
 	switch {
 	case !hasBroker:
 		return ""
-	case run.Embedded || run.Addr == "":
+	case !run.Embedded && run.Addr != "":
+		return ", on the broker at " + run.Addr + " with the flush policy of its own --fsync"
+	case run.report.Machine.isInMemory():
+		return ", on a temporary broker whose files are in memory (" + run.report.Machine.Filesystem + ")"
+	default:
 		return ", on a temporary broker that " + flushPhrases[run.Fsync]
 	}
-	return ", on the broker at " + run.Addr + " with the flush policy of its own --fsync"
 }
 
 // messagesPhrase describes the messages of a run that handles batch of them at once.

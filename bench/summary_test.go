@@ -67,3 +67,24 @@ func TestInterruptedKillsCountsOnlyTheMeasuredKills(t *testing.T) {
 	work, _ := (&killsWorkload{kills: 20}).summary(run)
 	wantParts(t, work, "in 3 kills")
 }
+
+func TestAMissedRateIsAMissedGoal(t *testing.T) {
+	for _, lane := range pacedLanes {
+		for rate, wantMissed := range map[int]bool{0: false, 1020: false, 1200: true, 8000: true} {
+			run := finishedRun(lane)
+			run.Rate = rate
+			run.judgeRate()
+			if err := run.report.Missed(); (err != nil) != wantMissed {
+				t.Errorf("%s with 1000 of %d messages/s: %v", lane, rate, err)
+			}
+		}
+	}
+}
+
+func TestAReportFromMemoryClaimsNoDisk(t *testing.T) {
+	run := finishedRun("send")
+	run.report.Machine.Filesystem = "tmpfs"
+	if got := openingOf(run, &sendWorkload{}, nil); strings.Contains(got, "flushes") || !strings.Contains(got, "--dir") {
+		t.Error(got)
+	}
+}

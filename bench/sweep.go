@@ -15,7 +15,7 @@ import (
 const maxRounds = 1000
 
 // sweptFlags are the flags in which the combinations of a sweep differ.
-var sweptFlags = []string{"size", "batch"}
+var sweptFlags = []string{"size", "batch", "rate"}
 
 // Sweep is the result of ExecuteSweep, which runs a workload with several combinations of settings. It reports the
 // median and the range of each combination's rounds. A sweep of one round and one combination writes the text, HTML and
@@ -29,7 +29,7 @@ type Sweep struct {
 }
 
 // ExecuteSweep runs a workload once for each combination in each round. The combinations alternate, so that a change in
-// the machine's speed affects them all. A combination is a function that sets the flags "size" and "batch" of f.
+// the machine's speed affects them all. A combination is a function that sets the sweptFlags of f.
 //
 // A combination that is invalid or too large for the broker is left out, and any other error ends the sweep. The result
 // has the runs that were complete, also beside an error. It is nil if there is nothing to report. An invalid setting
@@ -80,7 +80,7 @@ func ExecuteSweep(ctx context.Context, w Workload, f *Flags, setup Setup, rounds
 	return s, errors.Join(failures...)
 }
 
-// refusesCombination reports whether the error of a run may be due to its size or batch alone.
+// refusesCombination reports whether the error of a run may be due to its size, batch or rate alone.
 func refusesCombination(err error) bool {
 	_, isSetting := errors.AsType[*SettingError](err)
 	return isSetting || errors.Is(err, client.ErrTooLarge)
@@ -94,11 +94,16 @@ func checkSweep(f *Flags, rounds int, combinations []func()) error {
 	if len(combinations) == 0 {
 		return &SettingError{errors.New("a sweep needs at least one combination")}
 	}
+	isPaced := map[bool]bool{}
 	for _, apply := range combinations {
 		apply()
 		if err := f.Settings.check(); err != nil {
 			return err
 		}
+		isPaced[f.Settings.Rate > 0] = true
+	}
+	if len(isPaced) > 1 {
+		return &SettingError{errors.New("a list of rates cannot have 0: measure the full speed with a separate command")}
 	}
 	return nil
 }
@@ -115,10 +120,10 @@ func sweepOfOneRun(report *Report, err error) *Sweep {
 	return s
 }
 
-// sweptValues returns those of the sweptFlags that a workload has.
+// sweptValues returns those of the sweptFlags that a workload has. A rate of 0 is full speed, and is left out.
 func sweptValues(flags map[string]string) (values []shownPair) {
 	for _, name := range sweptFlags {
-		if value, ok := flags[name]; ok {
+		if value, ok := flags[name]; ok && (name != "rate" || value != "0") {
 			values = append(values, shownPair{name, value})
 		}
 	}

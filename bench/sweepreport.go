@@ -17,6 +17,7 @@ import (
 type sweepRow struct {
 	Size         json.Number `json:"size,omitempty"`
 	Batch        json.Number `json:"batch,omitempty"`
+	Rate         json.Number `json:"rate,omitempty"`
 	Lane         string      `json:"lane"`
 	Rounds       int         `json:"rounds"`
 	MessagesPerS *spread     `json:"msgs_per_s"`
@@ -60,7 +61,8 @@ func rowOf(lane string, rounds []*Report) sweepRow {
 	}
 	flags := rounds[0].Flags
 	return sweepRow{
-		Size: json.Number(flags["size"]), Batch: json.Number(flags["batch"]), Lane: lane, Rounds: len(rounds), flags: flags,
+		Size: json.Number(flags["size"]), Batch: json.Number(flags["batch"]), Rate: json.Number(flags["rate"]),
+		Lane: lane, Rounds: len(rounds), flags: flags,
 		MessagesPerS: spreadOf(rates), MBPerS: spreadOf(megabytes), P50: spreadOf(p50s), P99: spreadOf(p99s),
 	}
 }
@@ -155,7 +157,7 @@ func (s *Sweep) opening() (sentences []string) {
 		sentences = append(sentences, "Measured "+subject+".")
 	}
 	if len(s.runs) > 1 {
-		sentences = append(sentences, "That describes the first row. The other rows vary the size or the batch.")
+		sentences = append(sentences, "That describes the first row. The other rows vary the size, the batch or the rate.")
 	}
 	if s.rounds > 1 {
 		rounds := plural(len(s.runs[0]), "round")

@@ -32,9 +32,8 @@ func (run *Run) noteDoubt(format string, args ...any) {
 func (run *Run) warnings() (list []string) {
 	warn := func(format string, args ...any) { list = append(list, fmt.Sprintf(format, args...)) }
 	for _, l := range run.report.Lanes {
-		rate, offered := max(l.MessagesPerS, l.Answered), float64(run.Rate)
-		missing := (offered - rate) * l.Seconds // one batch may have been counted in the warm-up
-		if slices.Contains(pacedLanes, l.Name) && rate < keptUpShare*offered && missing > float64(run.Batch) {
+		rate, needed := run.paceOf(&l.Rate)
+		if slices.Contains(pacedLanes, l.Name) && rate < needed {
 			warn("The run fell behind: the row %q reached %.0f of the %d messages/s that were offered, so its latency "+
 				"grows with the length of the run.", l.Name, rate, run.Rate)
 			break
@@ -48,6 +47,9 @@ func (run *Run) warnings() (list []string) {
 	}
 	if run.othersCPUPercent > maxOthersPercent {
 		warn("Other programs took %.0f%% of this machine's CPU time, so the results may be too slow.", run.othersCPUPercent)
+	}
+	if _, hasFiles := run.report.Flags["fsync"]; hasFiles && (run.Embedded || run.Addr == "") && run.report.Machine.isInMemory() {
+		warn("The temporary directory is in memory, so no disk was measured. Set --dir to a directory on the broker's disk.")
 	}
 	if run.isDoubtful {
 		warn("This result is unreliable, as the notes explain.")

@@ -126,7 +126,7 @@ func (f *Flags) Share(names ...string) {
 				"number of leases that another group holds on a separate topic during the run")
 		case "rate":
 			f.IntVar(&s.Rate, name, s.Rate,
-				"total messages per second; latency then includes the stalls that hold up a send; 0 sends at full speed")
+				"total messages per second, which is also a goal; 0 sends at full speed")
 		case "duration":
 			f.DurationVar(&s.Duration, name, s.Duration, "duration of the run, not counting the warm-up")
 		case "messages":

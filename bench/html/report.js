@@ -49,6 +49,14 @@
   const positive = (values) => values.map((v) => v > 0 ? v : null);
   const broker = (key) => series.map((p) => p.broker ? p.broker[key] : null);
 
+  for (const curve of report.curves || []) {
+    const values = (key) => curve.points.map((p) => p[key]);
+    const byRate = { xLabel: "rate", showX: (v) => number(v) + "/s" };
+    draw("Latency at each offered rate: " + curve.title, values("offered"),
+      [{ label: "p50", values: positive(values("p50_us")) }, { label: "p99", values: positive(values("p99_us")) }], duration, { ...byRate, logY: true });
+    draw("Messages/s at each offered rate: " + curve.title, values("offered"),
+      [{ label: "reached", values: values("reached") }, { label: "offered", values: values("offered") }], number, byRate);
+  }
   draw("Throughput, messages/s", t, lanes.filter((l) => report.rated.includes(l.lane)).map((l) => ({ label: words(l.lane), values: of(l.lane, "msgs_per_s") })), number);
   for (const l of lanes.filter((l) => l.main || l.lane === "heartbeat")) {
     draw("Latency over time: " + words(l.lane), t, [["p50", "p50_us"], ["p99", "p99_us"], ["max", "max_us"]].map(

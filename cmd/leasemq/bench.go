@@ -82,14 +82,15 @@ func (a *app) benchCommand() *cobra.Command {
 --embedded starts a temporary broker. Without it, the load goes to the broker at --addr. A topic that
 the benchmark creates there gets --max-age 24h, and the command says how to remove its messages sooner.
 
-A single run is noisy. --rounds repeats it, and reports the median and the range. --size and --batch
-take lists, and the report then has one row for each combination:
+A single run is noisy. --rounds repeats it, and reports the median and the range. --size, --batch and
+--rate take lists, and the report then has one row for each combination:
 
   leasemq bench send --embedded --rounds 3 --size 100,1024,16384
+  leasemq bench e2e --embedded --rate 5000,20000,80000 --html report.html
 
 The report is text, JSON (-o json), or an HTML page with plots (--html). For scripts, --goal sets a
-bound for a result, and --check turns a missed goal into exit code 1. The method and the goals are
-explained in docs/reference/benchmark-reports.md.`,
+bound for a result, and --check turns a missed goal or a missed --rate into exit code 1. The method
+and the goals are explained in docs/reference/benchmark-reports.md.`,
 	}
 	const otherSection = "Failures and limits"
 	sectionOf := map[string]string{
@@ -254,7 +255,7 @@ func (f benchFlags) IntVar(p *int, name string, value int, usage string) {
 	} else {
 		f.FlagSet.IntVar(p, name, value, usage)
 	}
-	if name == "size" || name == "batch" {
+	if name == "size" || name == "batch" || name == "rate" {
 		f.allowList(name, p)
 	}
 }

@@ -47,12 +47,14 @@ func (f benchFlags) allowList(name string, p *int) {
 	flag.Usage += "; separate several with commas"
 }
 
-// combinations returns one function for each combination of --size and --batch, which selects its values.
+// combinations returns one function for each combination of --size, --batch and --rate, which selects its values.
 func (f benchFlags) combinations() (all []func()) {
-	sizes, batches := f.swept("size"), f.swept("batch")
+	sizes, batches, rates := f.swept("size"), f.swept("batch"), f.swept("rate")
 	for _, size := range sizes.values {
 		for _, batch := range batches.values {
-			all = append(all, func() { *sizes.current, *batches.current = size, batch })
+			for _, rate := range rates.values {
+				all = append(all, func() { *sizes.current, *batches.current, *rates.current = size, batch, rate })
+			}
 		}
 	}
 	return all

@@ -92,3 +92,19 @@ func TestBenchRefusesInvalidSweepsAndKills(t *testing.T) {
 		}
 	}
 }
+
+func TestBenchPlotsAListOfRatesAndFailsAtAMissedOne(t *testing.T) {
+	t.Parallel()
+	b := startBroker(t, testdir.New(t), "")
+	page := t.TempDir() + "/page"
+	const send = "bench send --messages 4 --batch 1 --check --addr "
+	r := leasemq(t, nil, strings.Fields(send+b.Addr+" --rate 1000000000,100 --html "+page)...)
+	if r.code != exitError {
+		t.Errorf("the exit code is %d", r.code)
+	}
+	wantAll(t, r.stderr, "rate 1000000000): goals missed: send.rate>=900000000")
+	wantAll(t, read(t, page), "Latency against rate", `"points":[{"offered":100,`, `{"offered":1000000000,`)
+	if r := leasemq(t, nil, strings.Fields(send+b.Addr+" --rate 100,0")...); r.code != exitUsage {
+		t.Errorf("a list with the rate 0 has the exit code %d: %s", r.code, r.stderr)
+	}
+}
