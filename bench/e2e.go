@@ -22,8 +22,10 @@ counts those that were lost, damaged, handled twice or acked twice.`,
 func (w *e2eWorkload) Flags(f *Flags) {
 	f.Settings.Rate, f.Settings.Duration, f.Settings.WarmUp = 20_000, 10*time.Second, time.Second
 	f.Share(brokerSettings...)
-	f.Share("producers", "consumers", "compression", "rate", "duration", "warm-up")
+	f.Share("producers", "consumers", "rate", "duration", "warm-up")
+	f.shareMessages()
 	w.h.patience = 30 * time.Second
+	f.BoolVar(&w.h.ordered, "ordered", false, "handle the messages of each key one at a time, in order")
 	f.IntVar(&w.h.workers, "workers", 64, "number of concurrent handlers per consumer")
 	f.IntVar(&w.h.prefetch, "prefetch", 64, "number of messages that each consumer prefetches")
 }

@@ -4,6 +4,8 @@ import (
 	"os"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/leasemq/leasemq/internal/bench/meter"
 )
 
 // syncFilesystem flushes the whole file system that contains dir.
@@ -15,3 +17,6 @@ func syncFilesystem(dir string) error {
 	defer d.Close()
 	return unix.Syncfs(int(d.Fd()))
 }
+
+// storedBytes returns the space that the data under dir takes, without what is only reserved.
+func storedBytes(dir string) (int64, error) { return meter.StoredBytes(dir) }

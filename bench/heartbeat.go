@@ -165,7 +165,7 @@ func (run *Run) useHalfMaxRate(ctx context.Context, clients []*client.Client) er
 		return err
 	}
 	run.Rate = max(int(lane.rate().MessagesPerS/2), 1)
-	run.set("rate", run.Rate)
+	run.Extra("scheduled_per_s", run.Rate) // the flag names a row of a sweep, so it must be the same in each round
 	return nil
 }
 

@@ -75,6 +75,11 @@ var counterLabels = map[string]string{
 	"snapshot_bytes_most":      "peak size of a snapshot (bytes)",
 	"snapshot_bytes_growth":    "growth of snapshots in the second half (bytes)",
 	"connections_cut":          "connections that the broker closed as unread",
+
+	"disk_bytes_per_message":         "bytes per message on the disk, with indexes",
+	"log_bytes_per_message":          "bytes per message in the log",
+	"send_wire_bytes_per_message":    "bytes per message on the wire, to send it",
+	"consume_wire_bytes_per_message": "bytes per message on the wire, to consume it",
 }
 
 // counterLabel returns the plain name of a counter, or "" if reports for people omit it.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"iter"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,7 +23,8 @@ type handling struct {
 	// the main lane.
 	awaitAnswers bool
 
-	workers   int // concurrent handlers per consumer
+	ordered   bool // the group handles the messages of each order key one at a time
+	workers   int  // concurrent handlers per consumer
 	prefetch  int
 	invisible time.Duration // the length of a lease; 0 for the group's default
 	// work returns how long a handler works on a message. If it is nil, handlers return at once. Every pauseEvery, all
@@ -45,7 +47,6 @@ const (
 type load struct {
 	*Run
 	handling
-	filler []byte // the bytes between a body's head and tail
 
 	sending, toHandler, hold *Lane
 
@@ -66,11 +67,17 @@ type load struct {
 
 // load runs a load with the run's settings, and adds its results to the report.
 func (run *Run) load(ctx context.Context, h handling) error {
-	if run.Size < loadHead+loadTail || run.Rate < 1 || run.Duration <= 0 || h.workers < 1 || h.prefetch < 0 {
-		return &SettingError{fmt.Errorf("--rate, --duration, --workers or --prefetch is too small, or --size is below %d", loadHead+loadTail)}
+	if run.Rate < 1 || run.Duration <= 0 || h.workers < 1 || h.prefetch < 0 {
+		return &SettingError{errors.New("--rate, --duration, --workers or --prefetch is too small")}
+	}
+	if err := run.useSource(loadHead + loadTail); err != nil {
+		return err
+	}
+	if len(run.FileMessages) > 0 {
+		run.Note("each body has %d more bytes than in the file, by which it is timed and verified", loadHead+loadTail)
 	}
 	run.Batch = 1
-	l := &load{Run: run, handling: h, filler: run.body(run.Size-loadHead-loadTail, 3)}
+	l := &load{Run: run, handling: h}
 	if h.awaitAnswers { // the first lane is the top level of the JSON report
 		l.sending, l.toHandler = run.Lane("send", true), run.Lane("send_to_handler", false)
 	} else {
@@ -98,9 +105,20 @@ func (run *Run) load(ctx context.Context, h handling) error {
 	if err != nil {
 		return err
 	}
+	if h.ordered {
+		if err := consumers[0].UpdateGroupWith(ctx, run.Group, client.GroupOptions{Ordered: true}); err != nil {
+			return fmt.Errorf("bench: group %s: %w", run.Group, err)
+		}
+	}
+	run.source.toShard = isShard(ctx, producers[0])
 	l.total = dueBy(run.Rate, run.WarmUp+run.Duration)
 	l.ledger = newLoadLedger(l.total)
-	return l.run(ctx, producers, consumers)
+	before := run.footprint(ctx, producers[0])
+	if err := l.run(ctx, producers, consumers); err != nil {
+		return err
+	}
+	run.reportBytes(ctx, producers[0], before, l.sent.Load(), l.settled.Load())
+	return nil
 }
 
 func (l *load) run(ctx context.Context, producers, consumers []*client.Client) error {
@@ -184,8 +202,7 @@ func (l *load) numbersOf(producer int) iter.Seq[int] {
 
 // send sends this producer's share of the messages, each at its due time.
 func (l *load) send(ctx context.Context, producer int, sends sendGroup) {
-	body := make([]byte, l.Size)
-	copy(body[loadHead:], l.filler)
+	var message client.Message
 	record, topics := l.sending.Recorder(), l.topics()
 	timer := rig.SendTimer{Sleep: sleepAtLeastOneTick}
 	for number := range l.numbersOf(producer) {
@@ -194,8 +211,7 @@ func (l *load) send(ctx context.Context, producer int, sends sendGroup) {
 		if err != nil {
 			return
 		}
-		seal(body, start.Sub(l.began), uint64(number))
-		message := client.Message{Topic: topics[number%len(topics)], Body: body}
+		l.prepare(&message, topics, start, number)
 		if err := sends.SendAsync(ctx, &message, l.answered(record, due, start)); err != nil {
 			if ctx.Err() == nil {
 				record.Fail(1)
@@ -209,8 +225,7 @@ func (l *load) send(ctx context.Context, producer int, sends sendGroup) {
 
 // sendAndWait is like send, but waits for each answer. A message that is overdue by then is sent at once.
 func (l *load) sendAndWait(ctx context.Context, producer int, p *client.Producer) {
-	message := client.Message{Body: make([]byte, l.Size)}
-	copy(message.Body[loadHead:], l.filler)
+	var message client.Message
 	record, topics := l.sending.Recorder(), l.topics()
 	var timer rig.SendTimer
 	for number := range l.numbersOf(producer) {
@@ -219,8 +234,7 @@ func (l *load) sendAndWait(ctx context.Context, producer int, p *client.Producer
 		if err != nil {
 			return
 		}
-		seal(message.Body, start.Sub(l.began), uint64(number))
-		message.Topic = topics[number%len(topics)]
+		l.prepare(&message, topics, start, number)
 		result, err := p.Send(ctx, &message)
 		if ctx.Err() != nil {
 			return
@@ -231,6 +245,17 @@ func (l *load) sendAndWait(ctx context.Context, producer int, p *client.Producer
 			return
 		}
 	}
+}
+
+// prepare overwrites m with the source's next message, and puts its body between a head and a tail. It reuses m.Body.
+func (l *load) prepare(m *client.Message, topics []string, start time.Time, number int) {
+	buffer := m.Body[:0]
+	l.source.take(m)
+	size := loadHead + len(m.Body) + loadTail
+	buffer = slices.Grow(buffer, size)[:size]
+	copy(buffer[loadHead:], m.Body)
+	seal(buffer, start.Sub(l.began), uint64(number))
+	m.Topic, m.Body = topics[number%len(topics)], buffer
 }
 
 func (l *load) dueTime(number uint64) time.Time { return l.began.Add(dueAt(number, l.Rate)) }
@@ -265,7 +290,7 @@ func seal(body []byte, start time.Duration, number uint64) {
 // open parses a body. ok is false if the body is damaged or does not belong to this run.
 func (l *load) open(body []byte) (start time.Duration, number uint64, ok bool) {
 	tail := len(body) - loadTail
-	if len(body) != l.Size || binary.LittleEndian.Uint32(body[tail:]) != codec.Checksum(0, body[:tail]) {
+	if tail < loadHead || binary.LittleEndian.Uint32(body[tail:]) != codec.Checksum(0, body[:tail]) {
 		return 0, 0, false
 	}
 	number = binary.LittleEndian.Uint64(body[8:])

@@ -61,6 +61,7 @@ func TestLatencyIncludesAStallButNotTheSendersSleep(t *testing.T) {
 	for _, stall := range []time.Duration{0, 200 * time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {
 			run := &Run{Settings: Settings{Size: 64, Rate: rate, Producers: 1, Topics: 1}, began: time.Now()}
+			run.source = &source{messages: make([]client.Message, 1)}
 			l := &load{Run: run, total: rate, pace: run.pacer(), sending: newLane("send", run.Size)}
 			p := &instantProducer{load: l, stall: stall}
 			l.send(t.Context(), 0, p)

@@ -159,6 +159,7 @@ func TestAnOverloadedRunEndsSoonWithItsTrueRate(t *testing.T) {
 	const offered, possible = 8000, 500
 	for name, send := range map[string]func(context.Context, *Run, *Lane) (unsent uint64){
 		"single messages": func(ctx context.Context, run *Run, lane *Lane) uint64 {
+			run.source = &source{messages: make([]client.Message, 1)}
 			l := &load{Run: run, total: 3 * offered, pace: run.pacer(), sending: lane}
 			l.send(ctx, 0, slowProducer{})
 			return l.unsent.Load()

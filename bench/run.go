@@ -30,8 +30,8 @@ type Run struct {
 	Target
 	Group string // a unique name for the run's group
 
-	orderKeys   int  // if not 0, fill gives each message one of this many order keys
-	fillsSingly bool // fill sends one message per request
+	source      *source // nil if the workload sends one encoded request again and again
+	fillsSingly bool    // fill sends one message per request
 
 	report   *Report
 	progress io.Writer

@@ -2,17 +2,14 @@ package bench
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
-	mathrand "math/rand/v2"
-	"strconv"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
-	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/bench/rig"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
@@ -20,15 +17,15 @@ import (
 
 // sendWorkload implements "leasemq bench send".
 type sendWorkload struct {
-	flags       FlagSet
-	fresh, keys bool
+	flags                   FlagSet
+	fresh, keys, encodeOnce bool
 }
 
 func (*sendWorkload) About() About {
 	return About{
 		Name: "send", Short: "Measure sends at full speed or at a fixed rate",
-		Long: `Sends batches over several connections. Latency is the time from a request until its answer. With
---rate, a request that a stall has held up counts from its scheduled time.
+		Long: `Sends batches (Producer.SendBatch) over several connections. Latency is the time from a call until
+its answer. With --rate, a call that a stall has held up counts from its scheduled time.
 
 If the broker answers before it flushes, the clock runs until the last message is on disk, and the
 report also shows the rate of answers. The report includes the round-trip time of heartbeats.`,
@@ -39,7 +36,10 @@ func (w *sendWorkload) Flags(f *Flags) {
 	w.flags = f.FlagSet
 	f.Settings.Window, f.Settings.Duration = 8, 5*time.Second
 	f.Share(brokerSettings...)
-	f.Share("batch", "producers", "window", "compression", "rate", "duration", "messages", "warm-up", "leases")
+	f.Share("batch", "producers", "window", "rate", "duration", "messages", "warm-up", "leases")
+	f.shareMessages()
+	f.BoolVar(&w.encodeOnce, "encode-once", false,
+		"encode one batch per sender and send it again and again, which leaves out most of the client's work")
 	f.BoolVar(&w.fresh, "fresh-producers", false,
 		"use a new producer for each request, as separate runs of 'leasemq send' do")
 	f.BoolVar(&w.keys, "unique-keys", false, "give each message its own unique key")
@@ -57,6 +57,14 @@ func (w *sendWorkload) Run(ctx context.Context, run *Run) error {
 	if run.Messages == 0 && run.Duration == 0 {
 		return &SettingError{errors.New("--duration or --messages is needed")}
 	}
+	if err := run.useSource(0); err != nil {
+		return err
+	}
+	run.source.uniqueKeys = w.keys
+	hasUniqueKey := func(m client.Message) bool { return m.UniqueKey != "" }
+	if w.encodeOnce && (w.keys || w.fresh || slices.ContainsFunc(run.FileMessages, hasUniqueKey)) {
+		return &SettingError{errors.New("--encode-once repeats a request, so it does not go with unique keys or --fresh-producers")}
+	}
 	lane := run.Lane("send", true)
 	clients, err := run.dialAll(ctx, "leasemq bench send", run.Producers)
 	if err != nil {
@@ -68,17 +76,28 @@ func (w *sendWorkload) Run(ctx context.Context, run *Run) error {
 		return err
 	}
 	for i, x := range s.senders {
-		x.keys = w.keys
+		if w.encodeOnce {
+			err = x.encodeOnce()
+		} else if i == 0 {
+			_, err = x.encode(x.topics[0]) // SendBatch would split a batch that is too large
+		}
+		if err != nil {
+			return err
+		}
 		if w.fresh {
 			x.client, x.options = clients[i/run.Window], run.producerOptions()
 		}
 	}
+	before := run.footprint(ctx, clients[0])
 	err = run.besideHeartbeats(ctx, clients[0], func() error {
 		if err := run.sendPaced(ctx, s); err != nil {
 			return err
 		}
 		return run.flush(ctx, clients[0], lane)
 	})
+	if err == nil {
+		run.reportBytes(ctx, clients[0], before, s.sent.Load(), 0)
+	}
 	if err == nil && (w.fresh || w.keys) {
 		var metrics map[string]uint64
 		metrics, err = rig.FetchMetrics(ctx, clients[0])
@@ -91,6 +110,7 @@ func (w *sendWorkload) Run(ctx context.Context, run *Run) error {
 // sending is a set of goroutines that send batches and record them in one lane.
 type sending struct {
 	lane    *Lane
+	source  *source
 	senders []*sender
 	sent    atomic.Uint64 // acknowledged, the warm-up included
 	first   rig.FirstError
@@ -102,51 +122,73 @@ type sender struct {
 	producer *client.Producer
 	record   *Recorder
 	topics   []string
-	encoded  []*client.EncodedBatch // one for each topic, sent in turn
+	encoded  []*client.EncodedBatch // if set, one for each topic, which is sent instead of new messages
 	turn     int
 	messages []*client.Message
 	results  []client.SendResult
 
 	client  *client.Client // if set, each request uses a new producer of this client
 	options client.ProducerOptions
-	keys    bool // each message gets a unique key
-
-	orderKeys int  // if not 0, each message gets one of this many order keys
-	toShard   bool // the keys are marked, so that the shard accepts all of them
 }
 
-// newSending creates the topics and prepares Window senders per client. Each request is encoded once and then sent
-// repeatedly.
+// newSending creates the topics and prepares Window senders per client. If the run has no source, each request is encoded
+// once and then sent repeatedly.
 func (run *Run) newSending(ctx context.Context, clients []*client.Client, lane *Lane) (*sending, error) {
 	for _, topic := range run.topics() {
 		if err := run.needTopic(ctx, clients[0], topic, run.Queues); err != nil {
 			return nil, err
 		}
 	}
-	shards, _ := plumbing.ShowShards(ctx, clients[0]) // the server of "bench ceiling" has no list
-	s := &sending{lane: lane}
-	body := run.body(run.Size, 1)
+	s := &sending{lane: lane, source: run.source}
+	if s.source == nil {
+		s.source = &source{messages: []client.Message{{Body: run.body(run.Size, 1)}}}
+	}
+	s.source.toShard = isShard(ctx, clients[0])
 	senders := len(clients) * run.Window
 	for i, c := range clients {
 		p := c.Producer(run.producerOptions())
 		for j := range run.Window {
-			x := &sender{run: s, producer: p, record: lane.Recorder(), results: make([]client.SendResult, 0, run.Batch), orderKeys: run.orderKeys}
-			x.toShard = len(shards.Names) > 0
+			x := &sender{run: s, producer: p, record: lane.Recorder(), results: make([]client.SendResult, 0, run.Batch)}
 			for range run.Batch {
-				x.messages = append(x.messages, &client.Message{Body: body})
+				x.messages = append(x.messages, new(client.Message))
 			}
 			x.topics = shareOf(run.topics(), i*run.Window+j, senders)
-			for _, topic := range x.topics {
-				encoded, err := p.Encode(topic, x.messages)
-				if err != nil {
-					return nil, fmt.Errorf("bench: a request of %d messages of %d bytes: %w", run.Batch, run.Size, err)
+			if run.source == nil {
+				if err := x.encodeOnce(); err != nil {
+					return nil, err
 				}
-				x.encoded = append(x.encoded, encoded)
 			}
 			s.senders = append(s.senders, x)
 		}
 	}
 	return s, nil
+}
+
+func isShard(ctx context.Context, c *client.Client) bool {
+	shards, _ := plumbing.ShowShards(ctx, c) // the server of "bench ceiling" has no list
+	return len(shards.Names) > 0
+}
+
+// encodeOnce prepares the requests that the sender then repeats.
+func (x *sender) encodeOnce() error {
+	for _, topic := range x.topics {
+		encoded, err := x.encode(topic)
+		if err != nil {
+			return err
+		}
+		x.encoded = append(x.encoded, encoded)
+	}
+	return nil
+}
+
+// encode returns a request with a whole batch of new messages.
+func (x *sender) encode(topic string) (*client.EncodedBatch, error) {
+	x.run.source.take(x.messages...)
+	encoded, err := x.producer.Encode(topic, x.messages)
+	if err != nil {
+		return nil, fmt.Errorf("bench: a request of %d messages of %d bytes: %w", len(x.messages), x.run.lane.size, err)
+	}
+	return encoded, nil
 }
 
 // shareOf returns the topics of worker i of n: one topic if there are at least as many workers as topics, and otherwise
@@ -206,11 +248,7 @@ func (x *sender) work(ctx context.Context, p *pacer) error {
 		if ctx.Err() != nil {
 			return nil
 		}
-		batch, err := x.next(n)
-		if err == nil {
-			x.results, err = x.producer.SendEncoded(ctx, batch, x.results[:0])
-		}
-		if err != nil {
+		if err := x.send(ctx, n); err != nil {
 			if ctx.Err() == nil {
 				x.record.Fail(n)
 			}
@@ -223,33 +261,20 @@ func (x *sender) work(ctx context.Context, p *pacer) error {
 	}
 }
 
-// next returns a request with n messages for the next topic. It reuses the encoded request, unless the batch is short
-// or needs new keys or a new producer.
-func (x *sender) next(n int) (*client.EncodedBatch, error) {
+// send sends n messages to the next topic, and waits for the answer.
+func (x *sender) send(ctx context.Context, n int) (err error) {
 	i := x.turn
-	x.turn = (i + 1) % len(x.encoded)
+	x.turn = (i + 1) % len(x.topics)
 	if x.client != nil {
 		x.producer = x.client.Producer(x.options)
 	}
-	if x.keys {
-		for j := range x.messages {
-			x.messages[j] = &client.Message{Body: x.messages[j].Body, UniqueKey: rand.Text()}
-		}
+	if x.encoded != nil && n == len(x.messages) {
+		x.results, err = x.producer.SendEncoded(ctx, x.encoded[i], x.results[:0])
+		return err
 	}
-	if x.orderKeys > 0 {
-		for _, m := range x.messages {
-			m.OrderKey = strconv.Itoa(mathrand.IntN(x.orderKeys))
-		}
-	}
-	if x.toShard && (x.keys || x.orderKeys > 0) {
-		for _, m := range x.messages {
-			m.Properties = []client.Property{{Name: codec.PropertyGeneratedKey, Value: protocol.RoutingKey(m.OrderKey, m.Key, m.UniqueKey)}}
-		}
-	}
-	if n < len(x.messages) || x.keys || x.orderKeys > 0 || x.client != nil {
-		return x.producer.Encode(x.topics[i], x.messages[:n])
-	}
-	return x.encoded[i], nil
+	x.run.source.take(x.messages[:n]...)
+	_, err = x.producer.SendBatch(ctx, x.topics[i], x.messages[:n])
+	return err
 }
 
 // fill sends messages at full speed over new connections, and waits until they are on disk if flushed is set. It
@@ -260,7 +285,7 @@ func (run *Run) fill(ctx context.Context, connections int, messages uint64, flus
 		return Rate{}, err
 	}
 	defer rig.CloseAll(clients)
-	load := &Run{Settings: run.Settings, orderKeys: run.orderKeys}
+	load := &Run{Settings: run.Settings, source: run.source}
 	messagesPerFrame := max(protocol.MaxFrameBytes/2/max(run.Size, 1), 1)
 	load.Window, load.Batch = rig.FillWindow, min(max(run.Batch, rig.FillBatch), messagesPerFrame)
 	if run.fillsSingly {

@@ -64,10 +64,20 @@ func (run *Run) brokerPhrase() string {
 
 // messagesPhrase describes the messages of a run that handles batch of them at once.
 func (run *Run) messagesPhrase(batch int) string {
-	if batch <= 1 {
-		return fmt.Sprintf("single %d-byte messages", run.Size)
+	messages := fmt.Sprintf("%d-byte messages", run.Size)
+	switch {
+	case len(run.FileMessages) > 0:
+		messages = fmt.Sprintf("messages from a file (%d bytes on average)", run.Size)
+	case run.Bodies == "json":
+		messages = fmt.Sprintf("JSON events (%d bytes on average)", run.Size)
 	}
-	return fmt.Sprintf("%d-byte messages in batches of %d", run.Size, batch)
+	if run.OrderKeys > 0 {
+		messages += " with " + plural(run.OrderKeys, "order key")
+	}
+	if batch <= 1 {
+		return "single " + messages
+	}
+	return fmt.Sprintf("%s in batches of %d", messages, batch)
 }
 
 func (run *Run) pacePhrase() string {

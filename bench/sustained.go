@@ -38,8 +38,10 @@ func (w *sustainedWorkload) Flags(f *Flags) {
 	s.Rate, s.Size, s.Queues, s.Producers, s.Consumers = 9200, 1800, 16, 256, 6
 	s.Duration, s.WarmUp = 5*time.Minute, 2*time.Second
 	f.Share(brokerSettings...)
-	f.Share("producers", "consumers", "compression", "rate", "duration", "warm-up")
+	f.Share("producers", "consumers", "rate", "duration", "warm-up")
+	f.shareMessages()
 	w.h = handling{awaitAnswers: true, patience: 30 * time.Second}
+	f.BoolVar(&w.h.ordered, "ordered", false, "handle the messages of each key one at a time, in order")
 	f.IntVar(&w.h.workers, "workers", 64, "number of concurrent handlers per consumer")
 	f.DurationVar(&w.retention, "retention", 20*time.Second, "retention of the embedded broker")
 	w.retentionBytes = 500 << 20

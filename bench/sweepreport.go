@@ -212,7 +212,7 @@ func (s *Sweep) notes() (lines []string) {
 // shownTable is a table for people. Each cell is named after its column.
 type shownTable [][]shownPair
 
-// tables returns the table of lanes, and that of the counters if the workload shows any.
+// tables returns the table of lanes, and that of the counters that are not 0 in every run.
 func (s *Sweep) tables() []shownTable {
 	var lanes, counters shownTable
 	for _, row := range s.rows() {
@@ -224,15 +224,22 @@ func (s *Sweep) tables() []shownTable {
 			s.cells("p99", row.P99, showUs),
 		))
 	}
-	for _, name := range s.runs[0][0].order {
-		label := s.runs[0][0].counterLabel(name)
-		if label == "" {
+	runs := slices.Concat(s.runs...)
+	var names []string
+	for _, r := range runs {
+		names = appendDistinct(names, r.order...)
+	}
+	for _, name := range names {
+		label := runs[0].counterLabel(name)
+		if label == "" || !slices.ContainsFunc(runs, func(r *Report) bool { return r.Counters[name] != 0 }) {
 			continue
 		}
 		for _, rounds := range s.runs {
 			var counts []float64
 			for _, r := range rounds {
-				counts = append(counts, float64(r.Counters[name]))
+				if n, ok := r.Counters[name]; ok {
+					counts = append(counts, float64(n))
+				}
 			}
 			row := append(sweptValues(rounds[0].Flags), shownPair{"counter", label})
 			counters = append(counters, append(row, s.cells("value", spreadOf(counts), showExactly)...))

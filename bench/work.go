@@ -15,16 +15,16 @@ import (
 // workWorkload implements "leasemq bench work".
 type workWorkload struct {
 	workers, prefetch, batch int
-	keys, maxPerKey          int
+	maxPerKey                int
 	ordered, assigned        bool
 }
 
 func (*workWorkload) About() About {
 	return About{
 		Name: "work", Short: "Measure workers whose handlers do nothing",
-		Long: `Fills a topic and waits until it is on disk. Consumers (client.Consumer) then call an empty handler
-for each message. The run ends when all messages are acked, or after --duration. Latency is the time
-from the start of a handler until the broker has accepted its ack.
+		Long: `Fills a topic and waits until it is on disk. Consumers (client.Consumer) then call a handler for
+each message, which only reads the body. The run ends when all messages are acked, or after
+--duration. Latency is the time from the start of a handler until the broker has accepted its ack.
 
 With --assigned, each queue belongs to one consumer, which handles its messages one at a time
 (RunAssigned). --queues then sets the concurrency, and --workers, --prefetch and --batch have no
@@ -34,13 +34,13 @@ effect.`,
 
 func (w *workWorkload) Flags(f *Flags) {
 	f.Settings.Consumers, f.Settings.Messages = 1, 200_000
-	f.Share("embedded", "dir", "fsync", "io", "topic", "queues", "size", "consumers", "compression", "duration", "messages", "warm-up")
+	f.Share("embedded", "dir", "fsync", "io", "topic", "queues", "size", "consumers", "duration", "messages", "warm-up")
+	f.shareMessages()
 	f.IntVar(&w.workers, "workers", 64, "number of concurrent handlers per consumer")
 	f.IntVar(&w.prefetch, "prefetch", 0,
 		"number of messages to prefetch; 0 prefetches 50 ms of work, and -1 disables prefetching")
 	f.IntVar(&w.batch, "batch", 0,
 		"maximum number of messages per handler call (RunBatch); 0 passes one at a time (Run)")
-	f.IntVar(&w.keys, "keys", 0, "number of order keys to assign at random; 0 uses none")
 	f.BoolVar(&w.ordered, "ordered", false, "handle the messages of each key one at a time, in order")
 	f.BoolVar(&w.assigned, "assigned", false, "assign each queue to one consumer, which commits offsets")
 	f.IntVar(&w.maxPerKey, "max-per-key", 0, "maximum number of leased messages per key; 0 is no limit")
@@ -56,8 +56,8 @@ func (w *workWorkload) summary(run *Run) (work, result string) {
 }
 
 func (w *workWorkload) Run(ctx context.Context, run *Run) error {
-	if w.workers < 1 || w.prefetch < -1 || w.batch < 0 || w.keys < 0 || w.maxPerKey < 0 || run.Messages == 0 {
-		return &SettingError{errors.New("--workers, --prefetch, --batch, --keys, --max-per-key or --messages is too small")}
+	if w.workers < 1 || w.prefetch < -1 || w.batch < 0 || w.maxPerKey < 0 || run.Messages == 0 {
+		return &SettingError{errors.New("--workers, --prefetch, --batch, --max-per-key or --messages is too small")}
 	}
 	if w.assigned && (w.ordered || w.maxPerKey > 0) {
 		return &SettingError{errors.New("--assigned has the order of its queues: --ordered and --max-per-key are for other groups")}
@@ -65,9 +65,11 @@ func (w *workWorkload) Run(ctx context.Context, run *Run) error {
 	run.Extra("workers", w.workers)
 	run.Extra("prefetch", w.prefetch)
 	run.Extra("batch", w.batch)
-	run.Extra("keys", w.keys)
+	run.Extra("keys", run.OrderKeys)
 	run.Extra("assigned", w.assigned)
-	run.orderKeys = w.keys
+	if err := run.useSource(0); err != nil {
+		return err
+	}
 	clients, err := run.dialAll(ctx, "leasemq bench work", run.Consumers)
 	if err != nil {
 		return err
@@ -89,12 +91,13 @@ func (w *workWorkload) Run(ctx context.Context, run *Run) error {
 			return fmt.Errorf("bench: group %s: %w", run.Group, err)
 		}
 	}
+	before := run.footprint(ctx, clients[0])
 	filled, err := run.fill(ctx, run.Consumers, run.Messages, true)
 	run.Extra("fill", filled)
 	if err != nil {
 		return err
 	}
-	return w.work(ctx, run, clients)
+	return w.work(ctx, run, clients, before)
 }
 
 // workCommitInterval is short, since the last messages of a run wait for it.
@@ -112,7 +115,7 @@ type workRun struct {
 	first    rig.FirstError
 }
 
-func (w *workWorkload) work(ctx context.Context, run *Run, clients []*client.Client) error {
+func (w *workWorkload) work(ctx context.Context, run *Run, clients []*client.Client, before footprint) error {
 	running, ended := context.WithCancel(ctx)
 	defer ended()
 	x := &workRun{batch: w.batch, assigned: w.assigned, most: run.Messages, running: running, ended: ended}
@@ -145,6 +148,9 @@ func (w *workWorkload) work(ctx context.Context, run *Run, clients []*client.Cli
 	if err := x.first.Get(); err != nil {
 		return err
 	}
+	if ctx.Err() == nil {
+		run.reportBytes(ctx, clients[0], before, run.Messages, x.settled.Load())
+	}
 	return ctx.Err()
 }
 
@@ -163,6 +169,7 @@ type workTaker struct {
 func (t *workTaker) work(ctx context.Context) {
 	begin := func(_ context.Context, d *client.Delivery) error {
 		t.starts.Store(d, time.Now())
+		t.readBody(d)
 		return nil
 	}
 	var err error
@@ -174,6 +181,7 @@ func (t *workTaker) work(ctx context.Context) {
 			now := time.Now()
 			for _, d := range batch {
 				t.starts.Store(d, now)
+				t.readBody(d)
 			}
 			return nil
 		})
@@ -181,6 +189,14 @@ func (t *workTaker) work(ctx context.Context) {
 		err = t.consumer.Run(ctx, begin)
 	}
 	if err != nil {
+		t.run.first.Set(fmt.Errorf("bench: work: %w", err))
+		t.run.ended()
+	}
+}
+
+// readBody does what every real handler does, so that the run pays for decompression.
+func (t *workTaker) readBody(d *client.Delivery) {
+	if _, err := d.Body(); err != nil {
 		t.run.first.Set(fmt.Errorf("bench: work: %w", err))
 		t.run.ended()
 	}

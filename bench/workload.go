@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -39,15 +40,18 @@ type Settings struct {
 	Dir       string // the parent of temporary directories; "" for the system's default
 	Fsync, IO string // settings of the embedded broker
 
-	Topic       string // created if missing; further topics get the suffixes -2, -3 and so on
-	Topics      int    // the number of topics that share the load
-	Queues      int    // queues per new topic
-	Size, Batch int    // bytes per body, messages per request
-	Producers   int    // connections that send
-	Consumers   int    // connections that consume
-	Window      int    // requests that a connection has in flight
-	Compression string
-	Leases      int // leases that another group holds during the run
+	Topic        string // created if missing; further topics get the suffixes -2, -3 and so on
+	Topics       int    // the number of topics that share the load
+	Queues       int    // queues per new topic
+	Size, Batch  int    // bytes per body, messages per request
+	Producers    int    // connections that send
+	Consumers    int    // connections that consume
+	Window       int    // requests that a connection has in flight
+	Compression  string
+	Bodies       string           // what generated bodies hold: random or json
+	FileMessages []client.Message // if there are any, they are sent in turn instead; see CheckFileMessage
+	OrderKeys    int              // if not 0, each message gets one of this many order keys
+	Leases       int              // leases that another group holds during the run
 
 	Rate     int // total messages per second; 0 for full speed
 	Duration time.Duration
@@ -59,7 +63,7 @@ type Settings struct {
 func DefaultSettings() Settings {
 	return Settings{
 		Fsync: "always", IO: "auto", Topic: "bench", Topics: 1, Queues: 8, Size: 1024, Batch: 64,
-		Producers: 4, Consumers: 4, Window: 1, Compression: "none",
+		Producers: 4, Consumers: 4, Window: 1, Compression: "none", Bodies: "random",
 	}
 }
 
@@ -119,8 +123,13 @@ func (f *Flags) Share(names ...string) {
 		case "window":
 			f.IntVar(&s.Window, name, s.Window, "number of requests in flight per connection")
 		case "compression":
-			f.WordVar(&s.Compression, name, []string{"none", "zstd", "s2"},
-				"compression of bodies; the generated bodies then compress to about half")
+			f.WordVar(&s.Compression, name, []string{"default", "none", "zstd", "s2"},
+				"compression of bodies; default is the client's own; with zstd or s2, random bodies are half zeros")
+		case "bodies":
+			f.WordVar(&s.Bodies, name, []string{"random", "json"},
+				"generated bodies: random bytes, or JSON events whose mean size is --size")
+		case "keys":
+			f.IntVar(&s.OrderKeys, name, s.OrderKeys, "number of order keys to assign at random; 0 assigns none")
 		case "leases":
 			f.IntVar(&s.Leases, name, s.Leases,
 				"number of leases that another group holds on a separate topic during the run")
@@ -152,6 +161,7 @@ func (s *Settings) check() error {
 		{"consumers", s.Consumers, 1, 10_000},
 		{"window", s.Window, 1, 10_000},
 		{"size", s.Size, 0, protocol.MaxBodyBytes},
+		{"keys", s.OrderKeys, 0, math.MaxInt32},
 		{"leases", s.Leases, 0, 16_000_000},
 	} {
 		if x.value < x.least || x.value > x.most {
@@ -183,6 +193,8 @@ func (s *Settings) topics() []string {
 func (s *Settings) producerOptions() client.ProducerOptions {
 	o := client.ProducerOptions{Compression: client.CompressNone, CompressAbove: 1}
 	switch s.Compression {
+	case "default":
+		return client.ProducerOptions{}
 	case "zstd":
 		o.Compression = client.CompressZstd
 	case "s2":
@@ -191,11 +203,11 @@ func (s *Settings) producerOptions() client.ProducerOptions {
 	return o
 }
 
-// body returns a message body of incompressible noise. With compression, every second block of 32 bytes is zero, so
+// body returns a message body of incompressible noise. With zstd or s2, every second block of 32 bytes is zero, so
 // that it compresses to about half.
 func (s *Settings) body(size int, seed uint64) []byte {
 	b := noise(size, seed)
-	if s.Compression != "none" {
+	if s.Compression == "zstd" || s.Compression == "s2" {
 		for i := range b {
 			if i%64 >= 32 {
 				b[i] = 0

@@ -82,6 +82,11 @@ func (a *app) benchCommand() *cobra.Command {
 --embedded starts a temporary broker. Without it, the load goes to the broker at --addr. A topic that
 the benchmark creates there gets --max-age 24h, and the command says how to remove its messages sooner.
 
+send, work, e2e and sustained can use your own messages, or generated JSON events:
+
+  leasemq bench e2e --embedded --file orders.txt --rate 5000
+  leasemq bench send --embedded --bodies json --keys 10000
+
 A single run is noisy. --rounds repeats it, and reports the median and the range. --size, --batch and
 --rate take lists, and the report then has one row for each combination:
 
@@ -115,6 +120,10 @@ func (a *app) benchWorkload(w bench.Workload) *cobra.Command {
 	flags := &bench.Flags{FlagSet: benchFlags{c.Flags()}, Settings: bench.DefaultSettings()}
 	w.Flags(flags)
 	o.register(c.Flags())
+	file := sendFlags{format: oneOf("lines", "whole", "jsonl", "csv")}
+	if c.Flags().Lookup("bodies") != nil {
+		registerBenchFile(c.Flags(), &file)
+	}
 	rounds := 1
 	if c.Flags().Lookup("rounds") == nil { // ceiling has rounds within its run
 		c.Flags().IntVar(&rounds, "rounds", rounds, "number of runs of each combination of settings; the report has their median and range")
@@ -137,6 +146,10 @@ func (a *app) benchWorkload(w bench.Workload) *cobra.Command {
 				return usageError{err}
 			}
 			setup.Goals = append(setup.Goals, goal)
+		}
+		file.topic = flags.Settings.Topic
+		if flags.Settings.FileMessages, err = a.readBenchFile(ctx, c.Flags(), &file); err != nil {
+			return err
 		}
 		if o.progress || isTerminal(a.stderr) {
 			// Dropped progress lines need no notice, because the report has all samples.

@@ -180,8 +180,7 @@ func (f *sendFlags) check(args []string) error {
 	case !f.wait && f.waiting != (waitFlags{}):
 		err = errors.New("--follow, --group and --max-wait need --wait")
 	case !f.formatGiven && formatAdvice(f.file) != "":
-		err = fmt.Errorf("%s needs --format, because its name says that its lines are not messages: %s, and --format lines "+
-			"sends each line", f.file, formatAdvice(f.file))
+		err = errNeedsFormat(f.file)
 	case f.fromLine < 1:
 		err = fmt.Errorf("--from-line %d: at least 1", f.fromLine)
 	default:

@@ -81,6 +81,11 @@ func formatAdvice(file string) string {
 	return ""
 }
 
+func errNeedsFormat(file string) error {
+	return fmt.Errorf("%s needs --format, because its name says that its lines are not messages: %s, and --format lines "+
+		"sends each line", file, formatAdvice(file))
+}
+
 func (in *sendInput) close() {
 	if in.name != "" {
 		in.stream.(io.Closer).Close()
