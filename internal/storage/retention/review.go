@@ -44,13 +44,17 @@ func (r *Retention) Review(run background.Run, short bool) (Outcome, error) {
 	}
 	vacated := r.vacated.Swap(false)
 	s := r.surveyOldest(run, short, vacated)
+	appendedBefore := r.appendedBytes
 	err := r.retire(s)
 	r.needsRoom, r.examined = s.conditions.NeedsRoom, 0
 	r.standbyIsLate.Store(errors.Is(err, errConnectedStandby))
 	r.readerIsLate.Store(r.needsRoom && r.log.Held(r.log.SegmentEnd(r.log.First())))
 	if err == nil {
-		r.nextReviewMs = 0                        // review the next segment at once
-		return Removed, r.explain(s, &obstacle{}) // senders that outrun the copying need to know what is copied
+		r.nextReviewMs = 0 // review the next segment at once
+		// Senders may outrun a round that copies more than it frees, and then need to know what is copied.
+		next := newSurvey(s.pass, segment{r.log.First(), r.log.SegmentEnd(r.log.First())})
+		next.conditions = s.conditions
+		return Removed, r.explain(next, &obstacle{}, r.appendedBytes-appendedBefore > r.Journal.SegmentBytes()/2)
 	}
 	stay, isObstacle := errors.AsType[*obstacle](err)
 	if vacated && (!isObstacle || stay.temporary || stay.uncovered || stay == errActive) {
@@ -61,7 +65,7 @@ func (r *Retention) Review(run background.Run, short bool) (Outcome, error) {
 	}
 	r.keepFloor(s.conditions.Terms.FloorAfter(stay.declined))
 	r.scheduleReview(s, stay, nowMs)
-	err = r.explain(s, stay)
+	err = r.explain(s, stay, stay.held != "")
 	if stay.uncovered {
 		return Uncovered, err
 	}
@@ -173,10 +177,11 @@ func (r *Retention) growthUntilReview(c *plan.Conditions, stay *obstacle) int64 
 	return max(least, distance/4)
 }
 
-// explain publishes what keeps the segment. If a disk is nearly full, that includes all backlogs that have to go.
-func (r *Retention) explain(s *survey, stay *obstacle) error {
+// explain publishes what keeps the segment. That includes all backlogs that have to go if a disk refuses sends, or if
+// it needs room and they hinder making it.
+func (r *Retention) explain(s *survey, stay *obstacle, isHindered bool) error {
 	kept := stay.kept
-	if c := &s.conditions; c.RefusesSends || c.NeedsRoom && stay.held != "" {
+	if c := &s.conditions; c.RefusesSends || c.NeedsRoom && isHindered {
 		if culprits := plan.Culprits(c, s, r.Policy.DeletesEarly()); len(culprits) > 0 {
 			_, kept = r.describe(s.first, culprits)
 		}
