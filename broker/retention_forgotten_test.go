@@ -276,3 +276,21 @@ func TestRefusedSendNamesNothingThatItsUserMayNotSee(t *testing.T) {
 		t.Errorf("the refusal is %q", why)
 	}
 }
+
+func TestRefusedSendMentionsResultsThatItsUserMayNotSee(t *testing.T) {
+	t.Parallel()
+	p := newPressureRig(t, 12*pressureSegment, 0)
+	p.dialled().addUser("root")
+	p.c = p.as("root")
+	p.c.addUser("shop", "send topic:t")
+	p.addTopic("secret")
+	for accepted := true; accepted; accepted = p.send("t", 1, pressureJob{}) {
+		for p.send("secret", jobsPerRound, pressureJob{result: earlyJobBytes}) {
+			p.wantDrained("secret")
+		}
+		p.idleFor(10)
+	}
+	if why := p.refusalOfSend(p.as("shop")); strings.Contains(why, "secret") || !strings.Contains(why, "or results that") {
+		t.Errorf("the refusal is %q", why)
+	}
+}

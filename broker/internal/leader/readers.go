@@ -63,7 +63,7 @@ func (ld *Leader) explainFullDisk(o *request.Request) {
 	case k != nil && k.Advice != "":
 		why = k.Advice
 		if !maySeeAll(o, protocol.NamesOfTopics, k.AllTopics) || !maySeeAll(o, protocol.NamesOfGroups, k.AllGroups) {
-			why = "the log is kept for unfinished jobs that this user may not see. To find them, an operator can run: leasemq topic list"
+			why = "the log is kept for unfinished jobs or results that this user may not see. To find them, an operator can run: leasemq topic list"
 		}
 		if !ld.Policy.Load().DeletesEarly() {
 			why = "--retention keeps even dropped jobs unless --retention-size is set, and that " + why
