@@ -91,13 +91,13 @@ type Header struct {
 	WallMs   int64
 	Synced   uint64
 	Term     uint64
-	BornMs   int64 // in a COPY or a copied DELAYED record, the WallMs of the original; otherwise zero
+	BornMs   int64 // in a COPY, a BLOCK_COPY or a copied DELAYED record, the WallMs of the original; otherwise zero
 }
 
 // Born returns the time on the delay clock, in ms since 1970, at which the message in a MESSAGE, COPY or DELAYED record
 // was first stored. For an old copy without BornMs, it returns the time of the copy.
 func (h *Header) Born() int64 {
-	if (h.Type == TypeCopy || h.Type == TypeDelayed) && h.BornMs != 0 {
+	if (h.Type == TypeCopy || h.Type == TypeDelayed || h.Type == TypeBlockCopy) && h.BornMs != 0 {
 		return h.BornMs
 	}
 	return h.WallMs
@@ -160,7 +160,7 @@ var ErrNoRecord = errors.New("codec: not a record")
 // AssignedBytes returns the length of the assigned fields of a record of type t.
 func (t Type) AssignedBytes() int {
 	switch t {
-	case TypeMessage, TypeCopy:
+	case TypeMessage, TypeCopy, TypeBlock, TypeBlockCopy:
 		return MessageAssignedBytes
 	case TypeDelayed:
 		return DelayedAssignedBytes

@@ -39,7 +39,7 @@ func (l *Log) Next(h *codec.Header, bytes int) uint64 {
 // endSegment appends a SEGMENT_END record with h's clocks, and moves the head to the next segment.
 func (l *Log) endSegment(h *codec.Header) {
 	end := codec.Header{Type: codec.TypeSegmentEnd, LeaseMs: h.LeaseMs, WallMs: h.WallMs}
-	l.putRecord(&end, nil, nil, 0)
+	l.putRecord(&end, nil, nil, nil, 0)
 	l.beginSegment(l.geo.segment(l.appender.head-1) + 1)
 	l.publishAppended(l.appender.quiet)
 }
@@ -58,6 +58,13 @@ func (l *Log) Append(h *codec.Header, assigned, payload []byte, payloadCRC uint3
 // record, which costs more than the copy itself.
 func (l *Log) AppendMore(h *codec.Header, assigned, payload []byte, payloadCRC uint32) uint64 {
 	return l.appendRecord(h, assigned, payload, payloadCRC)
+}
+
+// AppendParts is like AppendMore for a payload that consists of two parts. payloadCRC covers both.
+func (l *Log) AppendParts(h *codec.Header, assigned, payload, tail []byte, payloadCRC uint32) uint64 {
+	pos := l.Next(h, codec.HeaderBytes+len(assigned)+len(payload)+len(tail))
+	l.putRecord(h, assigned, payload, tail, payloadCRC)
+	return pos
 }
 
 // Publish makes the records of AppendMore visible to other goroutines.
@@ -88,14 +95,14 @@ func (l *Log) AppendLazy(h *codec.Header, assigned, payload []byte, payloadCRC u
 
 func (l *Log) appendRecord(h *codec.Header, assigned, payload []byte, payloadCRC uint32) uint64 {
 	pos := l.Next(h, codec.HeaderBytes+len(assigned)+len(payload))
-	l.putRecord(h, assigned, payload, payloadCRC)
+	l.putRecord(h, assigned, payload, nil, payloadCRC)
 	return pos
 }
 
 // putRecord completes the record's header and copies the record to the head of the ring, which must have room for it.
-func (l *Log) putRecord(h *codec.Header, assigned, payload []byte, payloadCRC uint32) {
+func (l *Log) putRecord(h *codec.Header, assigned, payload, tail []byte, payloadCRC uint32) {
 	s := &l.appender
-	n := codec.HeaderBytes + len(assigned) + len(payload)
+	n := codec.HeaderBytes + len(assigned) + len(payload) + len(tail)
 	padded := codec.Padded(n)
 	end := s.ringHead + uint64(padded)
 	switch {
@@ -117,7 +124,7 @@ func (l *Log) putRecord(h *codec.Header, assigned, payload []byte, payloadCRC ui
 
 	var padding [codec.Align]byte
 	l.ring.reserve(end)
-	l.ring.put(s.ringHead, s.scratch[:], assigned, payload, padding[:padded-n])
+	l.ring.put(s.ringHead, s.scratch[:], assigned, payload, tail, padding[:padded-n])
 
 	s.ringHead = end
 	s.head += uint64(padded)

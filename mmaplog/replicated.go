@@ -49,7 +49,7 @@ func (l *Log) Follow(h *codec.Header, assigned, payload []byte) error {
 	if h.Type == codec.TypeSegmentEnd {
 		l.endSegment(h)
 	} else {
-		l.putRecord(h, assigned, payload, codec.Checksum(0, payload))
+		l.putRecord(h, assigned, payload, nil, codec.Checksum(0, payload))
 	}
 	return nil
 }

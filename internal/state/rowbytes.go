@@ -15,7 +15,7 @@ var (
 		codec.RowBytes(&codec.TopicRulesRow{Rules: make([]codec.Rule, len(protocol.TopicRuleTable)+rulesOnlyOnDisk)})
 	queueBytes      = codec.RowBytes(&codec.TopicRow{Queues: make([]codec.QueueRange, 1)}) - codec.RowBytes(&codec.TopicRow{})
 	uniqueRuleBytes = codec.RowBytes(&codec.UniqueRule{Tag: make([]byte, protocol.MaxFieldBytes)})
-	copyRowBytes    = codec.RowBytes(&codec.CopyRow{})
+	copyRowBytes    = codec.RowBytes(&codec.MemberCopyRow{})
 )
 
 // RowBytes returns an upper bound on the total size of the rows in a snapshot of the state. It takes constant time.

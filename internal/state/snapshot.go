@@ -226,7 +226,13 @@ func (l *Loader) loadRow(kind codec.RowKind, b []byte) error {
 		if err := r.Decode(b); err != nil {
 			return err
 		}
-		return l.st.Topics.loadCopy(&r)
+		return l.st.Topics.loadCopy(&r, 0)
+	case codec.RowMemberCopy:
+		var r codec.MemberCopyRow
+		if err := r.Decode(b); err != nil {
+			return err
+		}
+		return l.st.Topics.loadCopy(&r.CopyRow, r.Flags)
 	case codec.RowGroup:
 		var r codec.GroupRow
 		if err := r.Decode(b); err != nil {

@@ -131,6 +131,8 @@ func (st *State) Apply(h *codec.Header, assigned, payload []byte) error {
 	case codec.TypeCopy:
 		p := codec.ParseMessagePlace(assigned)
 		st.Topics.Copied(&p, IndexEntry(h, &p, payload))
+	case codec.TypeBlock, codec.TypeBlockCopy:
+		return st.applyBlock(h, assigned, payload)
 	case codec.TypeDelayed:
 		p := codec.ParseDelayedPlace(assigned)
 		st.applyDelayed(h, &p, payload)

@@ -77,8 +77,13 @@ func (v *topicsView) rows(emit Emit) error {
 		return err
 	}
 	for _, row := range copyRows(v.slab, v.queues, v.copies) {
-		b = row.Append(b[:0])
-		if err := emit(codec.RowCopy, b); err != nil {
+		kind := codec.RowMemberCopy
+		if IsMember(row.Flags) {
+			b = row.Append(b[:0])
+		} else {
+			kind, b = codec.RowCopy, row.CopyRow.Append(b[:0])
+		}
+		if err := emit(kind, b); err != nil {
 			return err
 		}
 	}
@@ -86,20 +91,20 @@ func (v *topicsView) rows(emit Emit) error {
 }
 
 // copyRows returns the rows of all copies, sorted by topic, queue and offset.
-func copyRows(topics *slab.Slab[Topic], queues *slab.Slab[Queue], copies *slab.Slab[newestCopy]) []codec.CopyRow {
-	rows := make([]codec.CopyRow, 0, copies.Len())
+func copyRows(topics *slab.Slab[Topic], queues *slab.Slab[Queue], copies *slab.Slab[newestCopy]) []codec.MemberCopyRow {
+	rows := make([]codec.MemberCopyRow, 0, copies.Len())
 	for i := uint32(1); i < copies.End(); i++ {
 		if !copies.Used(i) {
 			continue
 		}
 		x := copies.At(i)
 		q := queues.At(x.queue)
-		rows = append(rows, codec.CopyRow{
+		rows = append(rows, codec.MemberCopyRow{Flags: x.entry.Flags, CopyRow: codec.CopyRow{
 			Topic: topics.At(q.Topic).ID, Queue: q.Index, Offset: x.offset,
 			Position: x.entry.Position, Size: x.entry.Size, TagHash: x.entry.TagHash, OrderHash: x.entry.OrderHash,
-		})
+		}})
 	}
-	slices.SortFunc(rows, func(a, b codec.CopyRow) int {
+	slices.SortFunc(rows, func(a, b codec.MemberCopyRow) int {
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Queue, b.Queue), cmp.Compare(a.Offset, b.Offset))
 	})
 	return rows
@@ -141,12 +146,12 @@ func (t *Topics) loadUniqueRule(row []byte) error {
 	return nil
 }
 
-func (t *Topics) loadCopy(r *codec.CopyRow) error {
+func (t *Topics) loadCopy(r *codec.CopyRow, flags uint32) error {
 	q, ok := t.QueueSlot(r.Topic, r.Queue)
 	if !ok || r.Offset >= t.queues.At(q).Next || r.Position < t.logStart {
 		return fmt.Errorf("invalid copy of offset %d of queue %d of topic %d at position %d", r.Offset, r.Queue, r.Topic, r.Position)
 	}
 	t.Copied(&codec.MessagePlace{Topic: r.Topic, Queue: r.Queue, Offset: r.Offset},
-		consumequeue.Entry{Position: r.Position, Size: r.Size, TagHash: r.TagHash, OrderHash: r.OrderHash})
+		consumequeue.Entry{Position: r.Position, Size: r.Size, Flags: flags, TagHash: r.TagHash, OrderHash: r.OrderHash})
 	return nil
 }

@@ -45,6 +45,7 @@ func newRows() map[codec.RowKind]row {
 		codec.RowWorker:          new(codec.Worker),
 		codec.RowSessionOwner:    new(codec.SessionOwner),
 		codec.RowCopy:            new(codec.CopyRow),
+		codec.RowMemberCopy:      new(codec.MemberCopyRow),
 		codec.RowGroup:           new(codec.GroupRow),
 		codec.RowGroupRules:      new(codec.GroupRulesRow),
 		codec.RowSession:         new(codec.SessionRow),

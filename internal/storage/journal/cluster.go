@@ -103,7 +103,7 @@ func (tx *Tx) Follow(r *mmaplog.Record) error {
 	if err := tx.j.log.Follow(h, r.Assigned, r.Payload); err != nil {
 		return err
 	}
-	if h.Type != codec.TypeMessage { // State.Delivered reads the end of the log
+	if h.Type != codec.TypeMessage && h.Type != codec.TypeBlock { // State.Delivered reads the end of the log
 		tx.Publish()
 	}
 	switch h.Type {

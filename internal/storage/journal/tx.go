@@ -37,6 +37,10 @@ type Tx struct {
 	assigned [codec.MessageAssignedBytes]byte
 	delayed  [codec.DelayedAssignedBytes]byte
 
+	// AppendBlock reuses this memory. queueCounts is zero between its calls.
+	places      [codec.MaxBlockMembers]codec.MemberPlace
+	queueCounts []uint8
+
 	verification
 }
 
@@ -154,6 +158,7 @@ func (tx *Tx) AppendMessage(topicSlot uint32, queue uint16, m *Message) (place c
 }
 
 // RunMessage is one message of AppendRun. The caller sets Message and Place.Queue, and AppendRun sets the rest.
+// AppendBlock sets only the rest of Place.
 type RunMessage struct {
 	*Message
 	Place    codec.MessagePlace
