@@ -124,20 +124,22 @@ func (q *queueRun) waitForRoom() bool {
 // batch, so that it is pulled again. The broker itself skips records that are damaged in its log.
 func (q *queueRun) decode(a *protocol.PullAnswer, from, generation uint64) (b *readBatch, err error) {
 	b = &readBatch{turns: make([]turn, len(a.Rows)), next: a.Next}
+	records := openRecords(protocol.OpPull, q.own.Topic, a.Records)
+	defer records.close()
 	next := from
 	for i := range b.turns {
 		t := &b.turns[i]
-		record := a.Record(i)
-		t.d.read(protocol.OpPull, q.own.Topic, record)
+		bytes := records.read(&t.d.StoredMessage, a.Rows[i])
 		if err = t.d.err; err != nil {
 			b.turns, b.next = b.turns[:i], next
 			break
 		}
-		t.q, t.bytes, t.generation = q, len(record), generation
+		t.q, t.bytes, t.generation = q, bytes, generation
 		t.d.session, t.d.turn, t.d.Token, t.d.Attempt = q.s, t, q.own.Claim, 1
-		b.bytes += len(record)
+		b.bytes += bytes
 		next = t.d.Offset + 1
 	}
+	records.expandMembers()
 	if a.Damaged > 0 {
 		q.r.reports.put(event{eventKind: eventKind{
 			slog.LevelError, "skipped messages because the broker's log is damaged",

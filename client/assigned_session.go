@@ -120,10 +120,13 @@ func (s *Session) Pull(ctx context.Context, o PullOptions) (*Pulled, error) {
 	}
 	p := &Pulled{Next: a.Next, End: a.End, Damaged: int(a.Damaged), Move: milliseconds(a.MoveMs), Messages: make([]*StoredMessage, len(a.Rows))}
 	memory := make([]StoredMessage, len(a.Rows))
+	records := openRecords(protocol.OpPull, o.Topic, a.Records)
+	defer records.close()
 	for i := range memory {
 		p.Messages[i] = &memory[i]
-		memory[i].read(protocol.OpPull, o.Topic, a.Record(i))
+		records.read(&memory[i], a.Rows[i])
 	}
+	records.expandMembers()
 	return p, nil
 }
 

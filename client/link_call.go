@@ -49,6 +49,8 @@ type call struct {
 	// version3Bytes is the length of the frame's end that needs version 3 of the protocol. An older broker does not get
 	// it.
 	version3Bytes int
+	// hasBlocks means that the frame is a SEND with blocks, which is unpacked for a broker that takes none.
+	hasBlocks bool
 	// borrowed is the connection that submit has borrowed for wait.
 	borrowed *conn
 	// lookups is the semaphore of which the call holds a slot, or nil.

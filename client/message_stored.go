@@ -12,8 +12,8 @@ import (
 )
 
 // StoredMessage is a message as the broker stores it. Its parts are decoded on demand, and point into the buffer of the
-// broker's answer. Keeping a body therefore keeps that whole buffer in memory. A pop decompresses Snappy bodies of up
-// to 4 KiB at once, and its buffer has them in that form.
+// broker's answer. Keeping a body therefore keeps that whole buffer in memory. A pop decompresses blocks, and Snappy
+// bodies of up to 4 KiB, at once, and its buffer has them in that form.
 type StoredMessage struct {
 	ID     MessageID
 	Topic  string
@@ -66,13 +66,17 @@ func (m *StoredMessage) read(op protocol.Opcode, topic string, record codec.RawR
 		err = v.Parse(payload)
 	}
 	if err != nil {
-		m.contents = contents{}
-		m.err = &StatusError{Op: Op(op), Status: StatusUnreadable, Message: err.Error(), cause: err}
+		m.setUnreadable(op, err)
 		return
 	}
 	m.contents.set(payload, &v)
 	m.ID = MessageID(*record.ID())
 	m.Queue, m.Offset, m.BornAt = int(record.Queue()), record.Offset(), time.UnixMilli(record.Born())
+}
+
+func (m *StoredMessage) setUnreadable(op protocol.Opcode, why error) {
+	m.contents = contents{}
+	m.err = &StatusError{Op: Op(op), Status: StatusUnreadable, Message: why.Error(), cause: why}
 }
 
 // String describes the message without its body, for logging.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 
 	"github.com/leasemq/leasemq/codec"
@@ -21,6 +22,8 @@ const _ = uint(protocol.MaxSendEntries - asyncFullBytes/20 - 1)
 // lane. If its lane has no request in flight, a message is sent at once. Otherwise it joins a batch, which is sent when
 // the lane gets an answer or the batch reaches 64 KiB. A single message thus never waits, and batches grow as the
 // broker slows down.
+//
+// A batch is packed outside mu, by a goroutine of its own. It counts as in flight meanwhile.
 //
 // mu guards all fields. Invariants:
 //
@@ -58,8 +61,9 @@ type laneKey struct {
 
 type lane struct {
 	key       laneKey
-	inFlight  int         // requests submitted and not answered
-	gathering *asyncBatch // the batch that is being filled, or nil
+	inFlight  int           // requests launched and not answered
+	launched  []*asyncBatch // those of them that are not submitted yet, in their order
+	gathering *asyncBatch   // the batch that is being filled, or nil
 }
 
 // asyncBatch is one SEND request that contains messages of SendAsync.
@@ -69,6 +73,7 @@ type asyncBatch struct {
 	countAt   int
 	callbacks callbacks
 	size      int   // its share of async.pending
+	mustPack  bool  // a message has left its compression to pack, which has not finished
 	err       error // set if it could not be submitted
 }
 
@@ -107,7 +112,8 @@ func (p *Producer) sendAsync(ctx context.Context, m *Message, entry asyncEntry) 
 	var x codec.Message
 	var buffer compressionBuffer
 	defer buffer.release()
-	if err := p.stored(&x, m.Topic, m, &buffer); err != nil {
+	awaitsPack, err := p.storedForBatch(&x, m.Topic, m, &buffer, p.link.limits.Load().takesBlocks())
+	if err != nil {
 		return err
 	}
 	size := entryBytes(m) - len(m.Body) + len(x.Body)
@@ -132,6 +138,7 @@ func (p *Producer) sendAsync(ctx context.Context, m *Message, entry asyncEntry) 
 		return err
 	}
 	b := l.gathering
+	b.mustPack = b.mustPack || awaitsPack
 	if l.inFlight == 0 || len(b.call.frame.b) >= asyncFullBytes {
 		p.launch(l)
 	}
@@ -214,28 +221,59 @@ func (p *Producer) launchAll() {
 	}
 }
 
-// launch numbers and submits the gathering batch of l.
+// launch ends the gathering batch of l, and has it submitted.
 func (p *Producer) launch(l *lane) {
 	b := l.gathering
-	l.gathering = nil
+	l.gathering, l.launched = nil, append(l.launched, b)
 	l.inFlight++
 	putSendCount(b.call.frame.b, b.countAt, len(b.callbacks))
-	if p.hasWindow() {
-		p.enterWindow(b.call, len(b.callbacks))
+	if b.mustPack && len(b.callbacks) > 1 {
+		go p.packAndSubmit(b)
+		return
 	}
-	if p.id != 0 {
-		putNumbers(b.call.frame.b[b.countAt+countBytes:], p.id, b.call.number)
+	if b.mustPack && len(b.call.frame.b) > p.compressor.aboveBytes { // one small body takes less time than a goroutine
+		p.pack(b.call, b.countAt, l.key.topic, l.key.queue)
 	}
-	if b.err = p.link.submit(b.call); b.err != nil {
-		p.retire(b)
+	b.mustPack = false
+	p.submitPacked(l)
+}
+
+// packAndSubmit packs a launched batch. It takes mu.
+func (p *Producer) packAndSubmit(b *asyncBatch) {
+	p.pack(b.call, b.countAt, b.lane.key.topic, b.lane.key.queue)
+	p.async.mu.Lock()
+	defer p.async.mu.Unlock()
+	b.mustPack = false
+	p.submitPacked(b.lane)
+}
+
+// submitPacked numbers and submits the launched batches of l, up to the first one that is still being packed.
+func (p *Producer) submitPacked(l *lane) {
+	for len(l.launched) > 0 && !l.launched[0].mustPack {
+		b := l.launched[0]
+		l.launched = slices.Delete(l.launched, 0, 1)
+		if p.hasWindow() {
+			p.enterWindow(b.call, len(b.callbacks))
+		}
+		if p.id != 0 {
+			putNumbers(b.call.frame.b[b.countAt+countBytes:], p.id, b.call.number)
+		}
+		if b.err = p.link.submit(b.call); b.err != nil {
+			p.retireAndLaunch(b)
+		}
 	}
 }
 
-// answered is called by the link when b has finished. It sends the lane's next batch.
+// answered is called by the link when b has finished.
 func (p *Producer) answered(b *asyncBatch) {
-	a := &p.async
-	a.mu.Lock()
-	defer a.mu.Unlock()
+	p.keyQueues.note(b.lane.key.topic, &b.call.send)
+	p.async.mu.Lock()
+	defer p.async.mu.Unlock()
+	p.retireAndLaunch(b)
+}
+
+// retireAndLaunch retires b, and sends the next batch of its lane.
+func (p *Producer) retireAndLaunch(b *asyncBatch) {
 	p.retire(b)
 	if b.lane.gathering != nil {
 		p.launch(b.lane)

@@ -12,7 +12,7 @@ import (
 type Compression uint8
 
 const (
-	CompressDefault Compression = iota // Snappy for bodies of up to 4 KiB, and zstd for larger ones
+	CompressDefault Compression = iota // Snappy for blocks and for bodies of up to 4 KiB, and zstd for larger bodies
 	CompressZstd
 	CompressS2 // Snappy, which is a subset of S2; faster than zstd, but compresses less
 	CompressNone
@@ -46,6 +46,7 @@ const (
 // compressor decides which bodies of a producer to compress. After init, it is safe for concurrent use.
 type compressor struct {
 	aboveBytes    int
+	hasOwnLimit   bool // aboveBytes is ProducerOptions.CompressAbove
 	algorithm     codec.Compression
 	snappyIfSmall bool         // overrides algorithm for bodies of up to maxSmallBytes
 	skipsLeft     atomic.Int64 // if positive, how many more uniform bodies stay uncompressed
@@ -73,7 +74,7 @@ func (c *compressor) init(choice Compression, aboveBytes int) {
 		c.algorithm = codec.S2
 	}
 	if aboveBytes > 0 {
-		c.aboveBytes = aboveBytes
+		c.aboveBytes, c.hasOwnLimit = aboveBytes, true
 	}
 }
 
@@ -116,8 +117,8 @@ func (c *compressor) compressSmall(x *codec.Message, topic string, buffer *compr
 	if err := small.CompressInto(codec.S2, buffer.bytes()); err != nil {
 		return err
 	}
-	switch shrunk := len(small.Body) < len(x.Body)-len(x.Body)/minSavingParts; {
-	case shrunk:
+	switch {
+	case hasShrunk(len(x.Body), len(small.Body)):
 		x.Compression, x.RawBytes, x.Body = small.Compression, small.RawBytes, small.Body
 		if misses != nil {
 			entry.CompareAndSwap(misses, nil)
@@ -128,6 +129,25 @@ func (c *compressor) compressSmall(x *codec.Message, topic string, buffer *compr
 		entry.Store(misses)
 	}
 	return nil
+}
+
+func hasShrunk(before, after int) bool { return after < before-before/minSavingParts }
+
+// compressBlock returns the joined bodies of a block's members, compressed if that is worthwhile. The result may lie in buffer.
+func (c *compressor) compressBlock(bodies codec.Message, members int, buffer []byte) codec.Message {
+	algorithm, aboveBytes := c.algorithm, c.aboveBytes
+	if c.snappyIfSmall {
+		algorithm = codec.S2
+	}
+	if c.hasOwnLimit {
+		aboveBytes = min(aboveBytes, codec.MaxBlockBytes) * members
+	}
+	compressed := bodies
+	if len(bodies.Body) <= aboveBytes || compressed.CompressInto(algorithm, buffer) != nil ||
+		!hasShrunk(len(bodies.Body), len(compressed.Body)) {
+		return bodies
+	}
+	return compressed
 }
 
 // compressionBuffer holds one small compressed body until it has been copied into a request. The zero value is ready

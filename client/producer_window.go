@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -202,16 +203,21 @@ const (
 // putNumbers writes consecutive sequence numbers, starting at first, into the encoded entries of a SEND. It also writes
 // the id of their producer, because another producer may have encoded the entries.
 func putNumbers(entries []byte, producer, first uint64) {
-	for at := 0; at < len(entries); first++ {
-		n := int(binary.LittleEndian.Uint32(entries[at:]))
-		message := entries[at+4 : at+4+n]
+	for len(entries) > 0 {
+		end := entryPrefixBytes + int(binary.LittleEndian.Uint32(entries))
+		message := entries[entryPrefixBytes:end]
+		entries = entries[end:]
+		if codec.IsBlock(message) {
+			first += uint64(codec.NumberBlock(message, producer, first))
+			continue
+		}
 		place := producerAt
 		if message[messageFlagsAt]&messageDelayedFlag != 0 {
 			place += deliverAtBytes
 		}
 		binary.LittleEndian.PutUint64(message[place:], producer)
 		binary.LittleEndian.PutUint64(message[place+8:], first)
-		at += 4 + n
+		first++
 	}
 }
 

@@ -6,16 +6,16 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// decompressSmallBodies moves the messages of b into one new buffer, in which their small Snappy bodies are
+// decompressSmallBodies moves the messages of b into one new buffer, in which their blocks and small Snappy bodies are
 // decompressed, and recycles the buffer of the answer. It does nothing if there is no such body. A compressed job thus
 // leaves no more garbage than an uncompressed one, whereas Body would allocate in addition to the answer.
 //
 // The new buffer exceeds the answer by at most maxSmallBytes per message, which is 1 MiB for a full pop.
-func (b *Batch) decompressSmallBodies() {
-	if !slices.ContainsFunc(b.Deliveries, (*Delivery).hasSmallSnappyBody) {
+func (b *Batch) decompressSmallBodies(records *answerRecords) {
+	if records.memberBytes == 0 && !slices.ContainsFunc(b.Deliveries, (*Delivery).hasSmallSnappyBody) {
 		return
 	}
-	size := 0
+	size := records.memberBytes
 	for _, d := range b.Deliveries {
 		size += len(d.Receipt) + len(d.Checkpoint) + len(d.payload)
 		if d.hasSmallSnappyBody() {
@@ -29,6 +29,7 @@ func (b *Batch) decompressSmallBodies() {
 			d.payload = b.keep(d.payload)
 		}
 	}
+	b.plain = records.appendMembers(b.plain)
 	freeBody(b.body)
 	b.body = nil
 }

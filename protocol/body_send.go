@@ -1,25 +1,23 @@
 package protocol
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+	"iter"
+)
 
 var _ Body = (*SendAnswer)(nil)
 
-// SendCount returns the number of messages that the body of a SEND declares, capped at MaxSendEntries. It lets the
-// broker size up a request before decoding it. Only Decode checks that the messages are really there.
-func SendCount(body []byte) int {
-	r := reader{b: body, body: "SEND request"}
-	return r.sendCount()
-}
-
-// SendCountOf is like SendCount, but counts only the encoded messages for which matches returns true.
-func SendCountOf(body []byte, matches func(message []byte) bool) (n int) {
-	r := reader{b: body, body: "SEND request"}
-	for range r.sendCount() {
-		if matches(r.long("message")) {
-			n++
+// SendEntries yields the elements of SendRequest.Messages in the body of a SEND, up to MaxSendEntries. It lets the broker size
+// up a request before decoding it. Only Decode checks that the elements are really there.
+func SendEntries(body []byte) iter.Seq[[]byte] {
+	return func(yield func([]byte) bool) {
+		r := reader{b: body, body: "SEND request"}
+		for range r.sendCount() {
+			if !yield(r.long("message")) {
+				return
+			}
 		}
 	}
-	return n
 }
 
 // sendCount reads the body of a SEND up to its first message.
@@ -55,22 +53,27 @@ func AppendSendResult(dst []byte, m *SendResult) []byte {
 // AppendRefusal ends a SEND answer with SendAnswer.Refusal. text must not be empty, and is truncated to MaxFieldBytes.
 func AppendRefusal(dst []byte, text string) []byte { return appendText(dst, text) }
 
-// AppendSendAnswerTail ends a SEND answer with SendAnswer.Refusal, Duplicates and Shards. Each may be empty.
-func AppendSendAnswerTail(dst []byte, refusal string, duplicates []uint32, shards []string) []byte {
-	if refusal != "" || len(duplicates)+len(shards) > 0 {
-		dst = appendText(dst, refusal)
+// AppendSendAnswerTail ends a SEND answer with the fields of m that follow Results. It omits those that are empty, from the end.
+func AppendSendAnswerTail(dst []byte, m *SendAnswer) []byte {
+	hasShards := len(m.Shards) > 0 || m.KeyQueues != 0
+	hasDuplicates := len(m.Duplicates) > 0 || hasShards
+	if m.Refusal != "" || hasDuplicates {
+		dst = appendText(dst, m.Refusal)
 	}
-	if len(duplicates)+len(shards) > 0 {
-		dst = appendCount(dst, len(duplicates))
-		for _, index := range duplicates {
+	if hasDuplicates {
+		dst = appendCount(dst, len(m.Duplicates))
+		for _, index := range m.Duplicates {
 			dst = appendU32(dst, index)
 		}
 	}
-	if len(shards) > 0 {
-		dst = appendCount(dst, len(shards))
-		for _, name := range shards {
+	if hasShards {
+		dst = appendCount(dst, len(m.Shards))
+		for _, name := range m.Shards {
 			dst = appendShort(dst, name)
 		}
+	}
+	if m.KeyQueues != 0 {
+		dst = binary.LittleEndian.AppendUint16(dst, m.KeyQueues)
 	}
 	return dst
 }
@@ -80,7 +83,7 @@ func (m *SendAnswer) Append(dst []byte) []byte {
 	for i := range m.Results {
 		dst = AppendSendResult(dst, &m.Results[i])
 	}
-	return AppendSendAnswerTail(dst, m.Refusal, m.Duplicates, m.Shards)
+	return AppendSendAnswerTail(dst, m)
 }
 
 func (m *SendAnswer) Decode(b []byte) error {
@@ -94,26 +97,40 @@ func (m *SendAnswer) Decode(b []byte) error {
 		copy(result.MessageID[:], row[12:28])
 		result.Handle = binary.LittleEndian.Uint64(row[28:])
 	}
-	m.Duplicates, m.Shards = m.Duplicates[:0], m.Shards[:0]
+	m.readTail(&r)
+	return r.done()
+}
+
+// readTail reads the fields that follow the results. The last one that is present must not be empty.
+func (m *SendAnswer) readTail(r *reader) {
+	m.Duplicates, m.Shards, m.KeyQueues = m.Duplicates[:0], m.Shards[:0], 0
 	if len(r.b) == 0 {
 		m.Refusal = ""
-	} else if r.text("refusal", MaxFieldBytes, &m.Refusal); len(r.b) > 0 {
-		if m.Duplicates = resize(m.Duplicates, r.count("duplicates", 4, MaxSendEntries)); len(m.Duplicates)+len(r.b) == 0 {
-			r.fail(Invalid, "duplicates", 0, "is present but empty")
-		}
-		for i := range m.Duplicates {
-			m.Duplicates[i] = r.u32("duplicates")
-		}
-		if len(r.b) > 0 {
-			if m.Shards = resize(m.Shards, r.count("shards", 1, MaxShards)); len(m.Shards) == 0 {
-				r.fail(Invalid, "shards", 0, "is present but empty")
-			}
-			for i := range m.Shards {
-				r.text("shards", MaxWireNameBytes, &m.Shards[i])
-			}
-		}
-	} else if m.Refusal == "" {
-		r.fail(Invalid, "refusal", 0, "is present but empty")
+		return
 	}
-	return r.done()
+	endsAfter := func(field string, isEmpty bool) bool {
+		if len(r.b) == 0 && isEmpty {
+			r.fail(Invalid, field, 0, "is present but empty")
+		}
+		return len(r.b) == 0
+	}
+	if r.text("refusal", MaxFieldBytes, &m.Refusal); endsAfter("refusal", m.Refusal == "") {
+		return
+	}
+	m.Duplicates = resize(m.Duplicates, r.count("duplicates", 4, MaxSendEntries))
+	for i := range m.Duplicates {
+		m.Duplicates[i] = r.u32("duplicates")
+	}
+	if endsAfter("duplicates", len(m.Duplicates) == 0) {
+		return
+	}
+	m.Shards = resize(m.Shards, r.count("shards", 1, MaxShards))
+	for i := range m.Shards {
+		r.text("shards", MaxWireNameBytes, &m.Shards[i])
+	}
+	if endsAfter("shards", len(m.Shards) == 0) {
+		return
+	}
+	m.KeyQueues = r.u16("key queues")
+	endsAfter("key queues", m.KeyQueues == 0)
 }

@@ -33,6 +33,8 @@ const (
 	Version uint8 = 1
 	// NewestVersion is the newest protocol version that HELLO can choose.
 	NewestVersion uint8 = 3
+	// BlocksVersion is the first version in which a SEND, and the answer to a POP or PULL, may have blocks.
+	BlocksVersion uint8 = 3
 )
 
 const (

@@ -158,7 +158,7 @@ type UnregisterRequest struct {
 }
 
 // SendRequest carries messages for one topic, each encoded by codec.Message.Append. With FlagCreate, the broker creates
-// the topic if it is missing.
+// the topic if it is missing. Since BlocksVersion, an element of Messages may also be a block; see codec.SendEntries.
 //
 //wire:layout "SEND request" Queue ProducerID Sequence Topic:name Messages:long,max=MaxSendEntries,as=Message
 type SendRequest struct {
@@ -200,6 +200,9 @@ type SendAnswer struct {
 	// Shards is the broker's list of shards, if a message may have the cause SendWrongShard. The Queue of such a result is
 	// the index of the right shard in this list (FeatureShardList).
 	Shards []string
+	// KeyQueues is the number of queues over which the topic spreads keys. It is 0 unless the request had a block with a key
+	// or an order key, which needs BlocksVersion.
+	KeyQueues uint16
 }
 
 // The values of PopRequest.Start, which select where a new subscription starts. A group's first POP on a topic creates

@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 
 	"github.com/leasemq/leasemq/broker/internal/receipt"
-	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -52,7 +51,7 @@ func (en *encoder) appendLeases(dst []byte, w *Pop, bodyAt, recordsAt, members i
 	withStems, rowsWritten := w.issuesStems(), 0
 	for i := range res.rows {
 		row := &res.rows[i]
-		id := codec.RawRecord(dst[recordsAt+int(row.record.Offset):]).ID()
+		id := &row.id
 		if row.isMember {
 			var tail []byte
 			dst, tail = protocol.AppendRunMember(dst, uint8(rowsWritten-1), row.record)

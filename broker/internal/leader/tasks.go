@@ -57,11 +57,15 @@ func (ls *leases) noteSuspension(sub uint32, x *codec.ChangeEntry) {
 // add a twentieth to its CPU time, and they have usually waited about equally long.
 const maxSampledStarts = 4
 
-// sample selects the rows first, first+stride and so on, each of which stands for stride rows. first changes from one
-// pop to the next, so that a pattern in the order of tasks favors none of them.
-func (res *popResult) sample() (first, stride int) {
-	stride = max((len(res.rows)+maxSampledStarts-1)/maxSampledStarts, 1)
-	return int(res.token % uint64(stride)), stride
+// chooseSample selects the rows sampled, sampled+stride and so on, each of which stands for stride rows. The first one changes
+// from one pop to the next, so that a pattern in the order of tasks favors none of them.
+func (res *popResult) chooseSample() {
+	res.stride = max((len(res.rows)+maxSampledStarts-1)/maxSampledStarts, 1)
+	res.sampled = int(res.token % uint64(res.stride))
+}
+
+func (res *popResult) isSampled(row int) bool {
+	return uint32(row)%uint32(res.stride) == uint32(res.sampled)
 }
 
 // noteStart notes the delivery of a job if its verified record has a tag.
@@ -78,15 +82,15 @@ func (en *encoder) noteStart(w *Pop, row *popRow, record, payload []byte) {
 }
 
 // countStarts counts the noted deliveries, unless the answer was encoded before.
-func (en *encoder) countStarts(w *Pop, stride int, nowMs int64) {
+func (en *encoder) countStarts(w *Pop, nowMs int64) {
 	if res := &w.result; len(res.starts) > 0 && w.repeats == 0 && res.counted != res.token {
 		res.counted = res.token
-		en.Tasks.Started(tasks.Key{Group: w.group, Topic: w.topic}, res.starts, uint64(stride), nowMs, en.DelayNowMs())
+		en.Tasks.Started(tasks.Key{Group: w.group, Topic: w.topic}, res.starts, uint64(res.stride), nowMs, en.DelayNowMs())
 	}
 }
 
 // forgetStarts drops the references to the answer's buffer.
 func (res *popResult) forgetStarts() {
 	clear(res.starts)
-	res.starts = res.starts[:0]
+	res.starts, res.heads = res.starts[:0], res.heads[:0]
 }

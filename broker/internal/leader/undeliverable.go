@@ -74,13 +74,7 @@ func (en *encoder) tryEncoding(w *Pop) (frame []byte, bad []undeliverableRow) {
 			return nil, bad
 		}
 		startMs = en.NowMs()
-		frame, err = en.appendAnswer(frame[:0], w, func(dst []byte, res *popResult) ([]byte, error) {
-			for _, r := range res.findRecords() {
-				raw := records[r.Position]
-				dst = append(append(dst, raw...), make([]byte, r.Bytes-len(raw))...)
-			}
-			return dst, nil
-		})
+		frame, err = en.appendAnswer(frame[:0], w, fromRecords(records))
 	}
 	if !w.pull.on && w.Status == protocol.OK { // the leases have been running during the reads
 		protocol.AgePopAnswer(frame[protocol.HeaderBytes:], uint32(min(en.NowMs()-startMs, math.MaxUint32)))

@@ -14,7 +14,7 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// A message id contains the log position of the message's first record. A forged id can point into a body in which a
+// A message id contains the log position of the message's first record, or of its row in a block. A forged id can point into a body in which a
 // producer has embedded a fake record, so a record counts only if the queue index or the delay index points back to it.
 // If that part of the log was deleted, the copies that retention has made are searched.
 
@@ -132,7 +132,7 @@ func (rd *Reader) findAtOrigin(id codec.MessageID) (found FoundMessage, delayed 
 	_, position := id.Birth()
 	var raw [codec.HeaderBytes + max(codec.MessageAssignedBytes, codec.DelayedAssignedBytes)]byte
 	end := rd.Log.Appended()
-	if position%codec.Align != 0 || position >= end || end-position < codec.HeaderBytes+codec.MessageAssignedBytes {
+	if position%codec.Align != 0 || position >= end {
 		return found, false, nil
 	}
 	head := raw[:min(uint64(len(raw)), end-position, rd.Log.SegmentEnd(position)-position)]
@@ -145,6 +145,13 @@ func (rd *Reader) findAtOrigin(id codec.MessageID) (found FoundMessage, delayed 
 	}
 	p := codec.ParseMessagePlace(raw[codec.HeaderBytes:])
 	if h.Position != position || h.Type != codec.TypeMessage || p.ID != id {
+		member, err := rd.Messages.MemberAt(position)
+		if member == nil {
+			return found, false, err
+		}
+		h, p = codec.ParseHeader(member), codec.ParseMessagePlace(member[codec.HeaderBytes:])
+	}
+	if p.ID != id {
 		return found, false, nil
 	}
 	name := state.MessageName{Topic: p.Topic, Queue: p.Queue, Offset: p.Offset}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/storage/quorum"
@@ -224,13 +225,15 @@ func (f *follower) apply(r *mmaplog.Record) error {
 		return err
 	}
 	switch h := &r.Header; h.Type {
-	case codec.TypeMessage:
-		p := codec.ParseMessagePlace(r.Assigned)
-		slot, ok := f.State.Topics.QueueSlot(p.Topic, p.Queue)
-		if !ok {
-			return fmt.Errorf("the message at position %d is for topic %d, which does not exist", h.Position, p.Topic)
-		}
-		f.indexMessage(slot, &p, state.IndexEntry(h, &p, r.Payload))
+	case codec.TypeMessage, codec.TypeBlock:
+		return state.EachMessage(h, r.Assigned, r.Payload, func(p codec.MessagePlace, entry consumequeue.Entry) error {
+			slot, ok := f.State.Topics.QueueSlot(p.Topic, p.Queue)
+			if !ok {
+				return fmt.Errorf("the message at position %d is for topic %d, which does not exist", h.Position, p.Topic)
+			}
+			f.indexMessage(slot, &p, entry)
+			return nil
+		})
 	case codec.TypeDelayed:
 		f.Delays.Follow(f.Tx, r)
 	case codec.TypeRetain, codec.TypeTopicRules:

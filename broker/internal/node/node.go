@@ -70,6 +70,10 @@ type Reader struct {
 		Off            bool // each message is decided singly
 		Stored, Chosen int  // messages
 	}
+	// Blocks lets tests compare brokers with and without blocks.
+	Blocks struct {
+		Off bool // the members of a block are stored as single messages
+	}
 
 	Journal interface {
 		WallMs(mono time.Duration) int64

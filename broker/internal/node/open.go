@@ -137,6 +137,7 @@ func (nd *Node) recoverState() (err error) {
 	})
 	nd.Messages = stored.NewReader(stored.Options{
 		Journal: nd.Journal, Index: nd.Index, Mender: nd.Mender, Hold: nd.Hold, Logger: nd.Logger, Clock: nd.Clock,
+		CacheBytes: ReadCacheBytes(),
 	})
 	if err := nd.Delays.FinishReplay(nd.Ctx, found.From); err != nil {
 		return err
@@ -265,12 +266,13 @@ func (nd *Node) beforeReplay(found *mmaplog.Found, from mmaplog.From) (err error
 // replayed adds a replayed record to the queue index or the delay index.
 func (nd *Node) replayed(r *mmaplog.Record) error {
 	switch r.Header.Type {
-	case codec.TypeMessage:
-		p := codec.ParseMessagePlace(r.Assigned)
-		if _, there := nd.State.Topics.WithID(p.Topic); !there {
+	case codec.TypeMessage, codec.TypeBlock:
+		if _, there := nd.State.Topics.WithID(codec.ParseMessagePlace(r.Assigned).Topic); !there {
 			return nil // the topic was deleted later
 		}
-		return nd.Index.Recover(p.Topic, p.Queue, p.Offset, state.IndexEntry(&r.Header, &p, r.Payload))
+		return state.EachMessage(&r.Header, r.Assigned, r.Payload, func(p codec.MessagePlace, entry consumequeue.Entry) error {
+			return nd.Index.Recover(p.Topic, p.Queue, p.Offset, entry)
+		})
 	case codec.TypeDelayed:
 		return nd.Delays.Replay(nd.Ctx, r)
 	}

@@ -60,6 +60,9 @@ func (qs *Queries) stateStats() []protocol.Stat {
 	add("messages_popped", s.Popped.Load())
 	add("messages_redelivered", s.Redelivered.Load())
 	add("messages_pulled", s.Pulled.Load())
+	add("messages_stored_in_blocks", s.StoredInBlocks.Load())
+	add("messages_delivered_in_blocks", s.DeliveredInBlocks.Load())
+	add("blocks_expanded", qs.Messages.ExpandedBlocks())
 	add("messages_committed", s.Committed.Load())
 	add("commits_refused", s.CommitsRefused.Load())
 	for cause := range lease.Causes {

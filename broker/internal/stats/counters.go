@@ -16,6 +16,7 @@ type Counters struct {
 	Heartbeats, SessionsEnded, IndexHoles, LeaseClockStoppedMs        atomic.Uint64
 	PopsRepeated, PopsGivenBack, Reclaimed                            atomic.Uint64
 	Dropped, Snapshots, SnapshotsFailed                               atomic.Uint64
+	StoredInBlocks, DeliveredInBlocks                                 atomic.Uint64 // messages
 	DuplicateSends, SequencesForgotten                                atomic.Uint64
 	Logins, LoginsFailed                                              atomic.Uint64
 	OverUserLimit                                                     [8]atomic.Uint64 // refusals, by limit number

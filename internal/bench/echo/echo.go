@@ -128,8 +128,13 @@ func (l *eventLoop) Frame(p netconn.Peer, h protocol.Header, body []byte) bool {
 			return false
 		}
 		result := protocol.SendResult{Offset: l.e.log.Appended()}
-		out = protocol.AppendSendAnswerHead(protocol.BeginFrame(out, answer), len(l.request.Messages))
-		for range l.request.Messages {
+		results := 0
+		for _, entry := range l.request.Messages {
+			messages, _ := codec.ExpandedSize(entry)
+			results += messages
+		}
+		out = protocol.AppendSendAnswerHead(protocol.BeginFrame(out, answer), results)
+		for range results {
 			out = protocol.AppendSendResult(out, &result)
 		}
 	default: // for example, the creation of a topic

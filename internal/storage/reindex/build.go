@@ -113,12 +113,13 @@ func Build(ctx context.Context, j *journal.Journal, st *state.State, index *cons
 }
 
 // forEachEntry calls do for each index entry that the record r creates: one for a MESSAGE record, and one for each
-// message that a FIRE record delivers.
+// member of a BLOCK record or message that a FIRE record delivers.
 func forEachEntry(r *mmaplog.Record, segmentBytes uint64, do func(name state.QueueName, offset uint64, entry consumequeue.Entry) error) error {
 	switch r.Header.Type {
-	case codec.TypeMessage:
-		p := codec.ParseMessagePlace(r.Assigned)
-		return do(state.QueueName{Topic: p.Topic, Queue: p.Queue}, p.Offset, state.IndexEntry(&r.Header, &p, r.Payload))
+	case codec.TypeMessage, codec.TypeBlock:
+		return state.EachMessage(&r.Header, r.Assigned, r.Payload, func(p codec.MessagePlace, entry consumequeue.Entry) error {
+			return do(state.QueueName{Topic: p.Topic, Queue: p.Queue}, p.Offset, entry)
+		})
 	case codec.TypeFire:
 		var f codec.Fire
 		if err := f.Decode(r.Payload); err != nil {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 
-	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/internal/storage/journal"
@@ -243,7 +242,9 @@ func (c *comparison) flush(q *queueComparison) error {
 // Sound reports whether an index entry is plausible: it has a valid size and lies within one segment, below the end of
 // the log.
 func Sound(log *mmaplog.Log, entry consumequeue.Entry) bool {
-	size := uint64(entry.Size)
-	return entry.Written() && size >= codec.HeaderBytes+codec.MessageAssignedBytes && size <= uint64(log.MaxRecord()) &&
-		entry.Position < log.Appended() && size <= log.Appended()-entry.Position && log.SameSegment(entry.Position, entry.Position+size-1)
+	position, bytes := state.RecordOf(entry)
+	size := uint64(bytes)
+	return entry.Written() && min(size, uint64(entry.Size)) >= journal.LeastMessageBytes && size <= uint64(log.MaxRecord()) &&
+		entry.Size <= mmaplog.MaxRecordBytes && position < log.Appended() && size <= log.Appended()-position &&
+		log.SameSegment(position, position+size-1)
 }

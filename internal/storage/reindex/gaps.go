@@ -130,7 +130,8 @@ func lostEntry(damage uint64) consumequeue.Entry {
 // the segment of place. To be Sound at any size, it points at the first record of a segment, and never past the copy.
 // Only a lost entry can have put place past the copy, and it does no harm if retention removes that one early.
 func movedEntry(copied consumequeue.Entry, place, segmentBytes uint64) consumequeue.Entry {
-	copied.Position = min(place, copied.Position)/segmentBytes*segmentBytes + mmaplog.FirstPosition
+	record, _ := state.RecordOf(copied)
+	copied.Position += min(place, record)/segmentBytes*segmentBytes + mmaplog.FirstPosition - record
 	return copied
 }
 

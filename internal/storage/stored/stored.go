@@ -3,6 +3,8 @@
 // A read follows the copies that retention makes, also if the message moves meanwhile. It checks that the record belongs
 // to the message, restores a damaged record from another node, and asks for the repair of a wrong index entry. Every
 // error that it returns matches exactly one of ErrGone, ErrLater and ErrLost.
+//
+// A member of a block is returned as the MESSAGE or COPY record that it would have alone (blocks.go).
 package stored
 
 import (
@@ -29,6 +31,8 @@ type Options struct {
 	Hold   func(do func(*journal.Tx))
 	Logger *slog.Logger
 	Clock  journal.Clock
+	// CacheBytes limits the memory of the blocks that are kept in their expanded form.
+	CacheBytes int
 }
 
 // Reader reads messages. It is safe for concurrent use. Its methods may wait for the disk and for other nodes, and
@@ -38,12 +42,17 @@ type Reader struct {
 	Reads diskwatch.Watch
 
 	o         Options
+	blocks    blockCache
 	postponed atomic.Uint64
 	nextLog   atomic.Int64 // when a postponed read may be logged again, on the monotonic clock
 }
 
 // NewReader returns a Reader.
-func NewReader(o Options) *Reader { return &Reader{o: o} }
+func NewReader(o Options) *Reader {
+	r := &Reader{o: o}
+	r.blocks.init(o.CacheBytes)
+	return r
+}
 
 // Message is a record of the log that was found to belong to a message.
 type Message struct {
@@ -188,7 +197,8 @@ func (r *Reader) readRestoring(name state.MessageName, entry consumequeue.Entry,
 	if err == nil || errors.Is(err, mmaplog.ErrRemoved) || errors.Is(err, mmaplog.ErrClosed) {
 		return m, err
 	}
-	switch failed := r.o.Journal.Log().Restore(entry.Position); {
+	position, _ := state.RecordOf(entry)
+	switch failed := r.o.Journal.Log().Restore(position); {
 	case errors.Is(failed, mmaplog.ErrNoGoodCopy) && err == errWrongEntry:
 		return m, err
 	case errors.Is(failed, mmaplog.ErrNoGoodCopy):
@@ -205,6 +215,9 @@ func (r *Reader) readRestoring(name state.MessageName, entry consumequeue.Entry,
 // readAt reads the first bytes of the record at an entry. If only the checksum is wrong, it returns the message together
 // with the error.
 func (r *Reader) readAt(name state.MessageName, entry consumequeue.Entry, bytes int) (Message, error) {
+	if state.IsMember(entry.Flags) {
+		return r.readMember(name, entry, bytes)
+	}
 	raw := make([]byte, bytes)
 	if err := r.ReadLog(raw, entry.Position); err != nil {
 		return Message{}, err
@@ -218,6 +231,18 @@ func (r *Reader) readAt(name state.MessageName, entry consumequeue.Entry, bytes 
 		_, _, _, err = codec.ReadRecord(raw)
 	}
 	return Message{Entry: entry, Header: h, Raw: raw}, err
+}
+
+// readMember is readAt for a member of a block.
+func (r *Reader) readMember(name state.MessageName, entry consumequeue.Entry, bytes int) (Message, error) {
+	raw, err := r.AppendMember(make([]byte, 0, entry.Size), entry, r.ReadLog)
+	if err != nil {
+		return Message{}, err
+	}
+	if !IsRecordOf(name, &entry, raw) {
+		return Message{}, errWrongEntry
+	}
+	return Message{Entry: entry, Header: codec.ParseHeader(raw), Raw: raw[:bytes]}, nil
 }
 
 // IsRecordOf reports whether the record that begins with raw is the one that the entry of a message describes.

@@ -158,7 +158,7 @@ func (c *cache) load(position uint64, bytes int, by *caller) error {
 	c.blocks[position] = b
 	by.loads++
 	c.mu.Unlock()
-	err := by.source.read(b.bytes, position)
+	err := by.source.Read(b.bytes, position)
 	c.mu.Lock()
 	if err == nil {
 		c.credit -= bytes

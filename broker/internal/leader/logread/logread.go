@@ -42,7 +42,8 @@ type Log interface {
 // returns false instead.
 type Source func(dst []byte, position uint64) (ok bool, err error)
 
-func (s Source) read(dst []byte, position uint64) error {
+// Read calls s, and returns ErrCold if that returns false.
+func (s Source) Read(dst []byte, position uint64) error {
 	if ok, err := s(dst, position); !ok || err != nil {
 		return cmp.Or(err, ErrCold)
 	}
@@ -159,11 +160,11 @@ func readSpan(dst []byte, records []Record, source Source) error {
 	start := records[0].Position
 	all := int(records[len(records)-1].end() - start)
 	if all == totalBytes(records) {
-		return source.read(dst[:all], start)
+		return source.Read(dst[:all], start)
 	}
 	scratch := buffers.Get().(*buffer)
 	defer buffers.Put(scratch)
-	if err := source.read(scratch[:all], start); err != nil {
+	if err := source.Read(scratch[:all], start); err != nil {
 		return err
 	}
 	for _, record := range records {

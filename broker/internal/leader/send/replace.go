@@ -88,8 +88,13 @@ func (sd *Sender) storeDue(
 }
 
 // SpareLogBytes returns the log space of the FIRE records that the replacing messages of a SEND may need.
-func SpareLogBytes(b []byte) int {
-	return protocol.SendCountOf(b, codec.HasReplace) * scheduler.SingleFireBytes
+func SpareLogBytes(b []byte) (bytes int) {
+	for entry := range protocol.SendEntries(b) {
+		if codec.HasReplace(entry) {
+			bytes += scheduler.SingleFireBytes
+		}
+	}
+	return bytes
 }
 
 // admitReplacing returns why a replacing message is refused, or nil. With hasOld, it would end the message old. later
