@@ -32,6 +32,7 @@ type conn struct {
 	pushes  []answer
 
 	abbreviated map[uint64]int // the number of entries of each ACK with runs, by request id
+	packing     *packing       // how every SEND is packed, or nil
 }
 
 // rigAddr is the broker's end of every connection.
@@ -86,6 +87,7 @@ func (c *conn) read() {
 			c.r.t.Fatalf("request %d is answered twice", h.RequestID)
 		}
 		a.body = c.withoutRuns(a)
+		a.body = c.withoutBlocks(a)
 		c.answers[h.RequestID] = a
 	}
 	c.out = nil
@@ -97,6 +99,9 @@ func (c *conn) start(code protocol.Opcode, flags protocol.Flags, body interface{
 	c.r.next++
 	if ack, ok := body.(*protocol.AckRequest); ok {
 		body = c.abbreviate(c.r.next, ack)
+	}
+	if send, ok := body.(*protocol.SendRequest); ok && c.packing != nil {
+		body = c.packing.pack(send)
 	}
 	var b []byte
 	if body != nil {

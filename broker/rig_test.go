@@ -85,6 +85,7 @@ type rig struct {
 	unread int // bytes that other connections hold
 
 	runMembers, omittedResults int // see conn.withoutRuns
+	receivedInBlocks           int // messages that connections have received in whole blocks
 }
 
 func newRig(t testing.TB, change func(*Options)) *rig {
