@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"testing"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/protocol"
@@ -60,7 +61,7 @@ func compressibleMessages(prefix string, n, bodyBytes int) []codec.Message {
 }
 
 // pack returns a request like plain that has its packable messages in blocks, even a lone one. The members of a block have
-// one producer and consecutive numbers, so a producer should number its messages in the order of grouped.
+// one producer and consecutive numbers, which number provides.
 func (p packing) pack(plain *protocol.SendRequest) *protocol.SendRequest {
 	packed := *plain
 	packed.Messages = nil
@@ -92,6 +93,26 @@ func (p packing) pack(plain *protocol.SendRequest) *protocol.SendRequest {
 	}
 	closeBlock()
 	return &packed
+}
+
+// number encodes messages with the sequences from first on, which it assigns in the order in which pack sends the messages.
+func (p packing) number(t testing.TB, messages []codec.Message, producer, first uint64) [][]byte {
+	payloads := make([][]byte, len(messages))
+	encode := func(rank int, m codec.Message) {
+		var err error
+		if payloads[rank], err = m.Append(nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for rank, m := range messages {
+		encode(rank, m)
+	}
+	for i, rank := range p.grouped(payloads) {
+		m := messages[rank]
+		m.ProducerID, m.Sequence = producer, first+uint64(i)
+		encode(rank, m)
+	}
+	return payloads
 }
 
 func packableView(payload []byte) (v codec.View, ok bool) {
