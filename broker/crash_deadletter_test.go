@@ -289,6 +289,6 @@ func (t *trial) stepCheckpoint() {
 // greet says HELLO, so that messages come in runs and can be rejected.
 func (t *trial) greet() {
 	t.ask(protocol.OpHello, 0, &protocol.HelloRequest{
-		MinVersion: protocol.Version, MaxVersion: protocol.Version, Features: protocol.FeatureReject | protocol.FeatureRuns,
+		MinVersion: protocol.Version, MaxVersion: protocol.NewestVersion, Features: protocol.FeatureReject | protocol.FeatureRuns,
 	})
 }

@@ -30,10 +30,14 @@ func TestHistories(t *testing.T) {
 			}
 			t.Logf("seed %d", seed)
 			for i := range testsize.Choose(1, 1, 6) {
-				h := newHistory(t, io, seed+uint64(i))
+				h, stored := newHistory(t, io, seed+uint64(i)), uint64(0)
 				for range testsize.Choose(2, 4, 4) {
 					h.run(testsize.Choose(150, 250, 250))
+					stored += h.e.node.Stats.StoredInBlocks.Load()
 					h.crash()
+				}
+				if stored == 0 || h.receivedInBlocks == 0 {
+					t.Errorf("blocks were not tested: %d members stored, %d received", stored, h.receivedInBlocks)
 				}
 			}
 		})
@@ -191,6 +195,7 @@ func (h *randomHistory) stepSend() {
 		ms = append(ms, m)
 		bodies = append(bodies, body)
 	}
+	h.c.packing = one(h.rnd, nil, &packing{uncompressed: true}, &packing{queues: defaultQueues})
 	results := h.c.send(topic, ms...)
 	if h.rnd.IntN(3) == 0 { // those that say who they are may come again, and get the same answer
 		for i := range ms {

@@ -116,7 +116,7 @@ func TestCrashesAnywhere(t *testing.T) {
 		return
 	}
 	another := func(i int) { run(t, i%len(trialModes), trials+i) }
-	met.need(t, 100, another, "members of runs")
+	met.need(t, 100, another, "members of runs", "members stored in blocks", "members received in blocks")
 	if !testsize.Long() {
 		return
 	}

@@ -109,7 +109,8 @@ func (t *trial) end() {
 	t.doubtGrants(t.e.Epoch(), t.e.Log().Synced())
 	t.e.Abort()
 	t.passed += t.e.node.Stats.Unreadable.Load()
-	t.met["members of runs"] = t.runMembers
+	t.met["members of runs"], t.met["members received in blocks"] = t.runMembers, t.receivedInBlocks
+	t.met["members stored in blocks"] += int(t.e.node.Stats.StoredInBlocks.Load())
 	t.met["segments removed"] += int(t.removed())
 	t.met["messages copied forward"] += int(t.copied())
 	t.met["messages kept that nobody was given"] += int(t.e.leader().Retention.KeptUnread())
@@ -275,15 +276,18 @@ func (t *trial) beat() {
 func (t *trial) send(topic string, n int) {
 	t.t.Helper()
 	var list []*sentMessage
+	producer := uint64(t.rnd.IntN(4))
 	for range n {
 		t.bodies++
 		body := fmt.Sprintf("%d-%s", t.bodies, string(make([]byte, t.rnd.IntN(2000))))
 		m := &sentMessage{topic: topic, body: body, tag: []string{"", "red", "blue"}[t.rnd.IntN(3)], at: t.clock.mono, due: map[string]bool{}}
 		m.message = codec.Message{Body: []byte(body), Tag: m.tag}
-		if t.rnd.IntN(2) == 0 {
-			m.message.ProducerID = uint64(1 + t.rnd.IntN(3))
-			t.sequence[m.message.ProducerID]++
-			m.message.Sequence = t.sequence[m.message.ProducerID]
+		if t.rnd.IntN(4) == 0 { // a block ends here
+			producer = uint64(t.rnd.IntN(4))
+		}
+		if producer != 0 {
+			t.sequence[producer]++
+			m.message.ProducerID, m.message.Sequence = producer, t.sequence[producer]
 		}
 		if t.rnd.IntN(5) == 0 {
 			m.message.UniqueKey = fmt.Sprint("key ", t.bodies)
@@ -338,7 +342,11 @@ func (t *trial) sendAll(list []*sentMessage) bool {
 			}
 		}
 	}
-	a, ok := t.ask(protocol.OpSend, protocol.FlagCreate, &req)
+	request := &req
+	if t.inspect(t.c).Features != 0 && t.rnd.IntN(3) > 0 { // only blocks without compression span many sectors
+		request = packing{uncompressed: t.rnd.IntN(4) > 0}.pack(request)
+	}
+	a, ok := t.ask(protocol.OpSend, protocol.FlagCreate, request)
 	if !ok {
 		return false
 	}

@@ -57,7 +57,8 @@ func TestLockstep(t *testing.T) {
 	})
 	defer coverage.log(t)
 	if engines >= 6 {
-		coverage.need(t, 100*engines, func(i int) { run(t, -1-i) }, append(allHoldNames(), "members of runs", "acks of runs")...)
+		coverage.need(t, 100*engines, func(i int) { run(t, -1-i) }, append(allHoldNames(),
+			"members of runs", "acks of runs", "members stored in blocks", "members received in blocks")...)
 	}
 	if engines < 100 {
 		return
@@ -104,7 +105,7 @@ type lockstep struct {
 	m     *model
 	trace []string // the events so far, for the report of a failure
 
-	resultRnd *rand.Rand // decides about results and drains, so that they do not change the history of a seed
+	resultRnd *rand.Rand // decides about results, drains and blocks, so that they do not change the history of a seed
 
 	reporter *conn // has all features, and never pops
 	conns    []*conn
@@ -197,12 +198,14 @@ func (d *lockstep) afterStart() {
 	d.tick(0)
 }
 
-// connect opens a connection. Half of the connections negotiate the optional features.
+// connect opens a connection. Half of the connections negotiate the optional features, and most of those send
+// blocks.
 func (d *lockstep) connect() *conn {
 	c := d.dial()
 	if d.rnd.IntN(2) == 0 {
 		c.hello(protocol.FeatureEndings | protocol.FeatureOwnLengths | protocol.FeatureHoldups | protocol.FeatureAnswered |
 			protocol.FeatureRuns)
+		c.packing = one(d.resultRnd, nil, &packing{}, &packing{members: 2}, &packing{queues: 3, uncompressed: true})
 	}
 	return c
 }
@@ -210,6 +213,8 @@ func (d *lockstep) connect() *conn {
 func (d *lockstep) close() {
 	d.coverage["members of runs"] += d.runMembers
 	d.coverage["acks of runs"] += d.omittedResults
+	d.coverage["members stored in blocks"] += int(d.e.node.Stats.StoredInBlocks.Load())
+	d.coverage["members received in blocks"] += d.receivedInBlocks
 	d.countHolds()
 	if err := d.e.Close(); err != nil {
 		d.t.Error(err)
