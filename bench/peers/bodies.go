@@ -6,14 +6,15 @@ import (
 	"slices"
 )
 
-// bodies returns what one connection sends repeatedly. Their number is a multiple of postBatch.
+// bodies returns what one connection sends repeatedly. Their number is a multiple of postWindow, because a body that
+// recurred within a batch would compress to nothing.
 func (b *run) bodies(connection uint64) [][]byte {
 	if pool := b.w.events; pool != nil {
 		first := int(connection) * len(pool) / connections % len(pool)
 		return slices.Concat(pool[first:], pool[:first])
 	}
 	random := rand.New(rand.NewPCG(connection, 1))
-	memory := make([]byte, postBatch*b.w.size)
+	memory := make([]byte, postWindow*b.w.size)
 	for at := 0; at < len(memory); at += 8 {
 		binary.LittleEndian.PutUint64(memory[at:], random.Uint64())
 	}

@@ -30,9 +30,14 @@ func (c *bodyCounter) post(bodies [][]byte) error {
 func (c *bodyCounter) send(_ context.Context, body []byte) error { return c.post([][]byte{body}) }
 func (c *bodyCounter) close()                                    {}
 
-// A body that recurred within a batch would let Kafka's codec shrink it to nothing.
-func TestNoEventRecursWithinAWindow(t *testing.T) {
-	b := &run{w: workload{size: 1024, events: events.Pool(1024)}}
+// A body that recurred within a batch would let a codec shrink it to nothing.
+func TestNoBodyRecursWithinAWindow(t *testing.T) {
+	t.Run("json", func(t *testing.T) { checkBodiesDiffer(t, workload{size: 1024, events: events.Pool(1024)}) })
+	t.Run("random", func(t *testing.T) { checkBodiesDiffer(t, workload{size: 100}) })
+}
+
+func checkBodiesDiffer(t *testing.T, w workload) {
+	b := &run{w: w}
 	batched := &bodyCounter{times: map[string]int{}}
 	if _, _, err := b.send(t.Context(), []producer{batched}, upTo(postWindow)); err != nil {
 		t.Fatal(err)
