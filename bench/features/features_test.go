@@ -14,18 +14,21 @@ func TestTinyRowsRunBesideTheirPlainPaths(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("the test needs Linux")
 	}
-	testsize.NeedLong(t, "it builds three programs, and runs a benchmark")
+	testsize.NeedLong(t, "it builds several programs, and runs a benchmark")
 	testsize.NeedPrograms(t, "go", "python3")
 	var out, progress strings.Builder
 	c := newCommand()
 	c.SetOut(&out)
 	c.SetErr(&progress)
 	c.SetArgs([]string{"--previous=", "--control", "--scale=0.002", "--bodies=json",
-		"--rows=^(retries/work|redrive-dead/command|send/gateway)/x1$"})
+		"--rows=^(retries/work|redrive-dead/command|send/gateway|(backlog-ordered|filtered-json|send-batches-json)/go|json/previous-go)/x1$"})
 	if err := c.ExecuteContext(t.Context()); err != nil {
 		t.Fatalf("%v\n%s", err, &progress)
 	}
-	for _, row := range []string{"plain/go/x1 | 200", "plain/work/x1 | 10", "retries/work/x1 | 4", "redrive-dead/command/x1 | 60", "send/gateway/x1 | 2"} {
+	for _, row := range []string{
+		"plain/go/x1 | 200", "plain/work/x1 | 10", "retries/work/x1 | 4", "redrive-dead/command/x1 | 60", "send/gateway/x1 | 2",
+		"backlog-ordered/go/x1 | 32", "filtered-json/go/x1 | 4", "send-batches-json/go/x1 | 20", "json/previous-go/x1 | 20",
+	} {
 		if !strings.Contains(out.String(), "| "+row+" |") || strings.Contains(out.String(), "?") {
 			t.Fatalf("the table lacks results for %q:\n%s", row, &out)
 		}

@@ -24,6 +24,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"syscall"
 	"time"
 
@@ -80,8 +81,8 @@ func newCommand() *cobra.Command {
 	flags.Float64Var(&o.scale, "scale", 1, "multiply the number of jobs of each row by this `FACTOR`")
 	flags.DurationVar(&o.limit, "limit", 15*time.Second, "end a measurement after this time, and print bounds for it")
 	flags.BoolVar(&o.noPlain, "no-plain", false, "leave out the plain paths that --rows does not match")
-	flags.StringVar(&o.bodies, "bodies", "random", "`KIND` of bodies: random, or json for events that vary")
-	flags.IntVar(&o.bodyBytes, "body-bytes", 200, "mean size of a body, except in the rows with large bodies")
+	flags.StringVar(&o.bodies, "bodies", "random", "`KIND` of bodies, unless a row has its own: random, or json for events that vary")
+	flags.IntVar(&o.bodyBytes, "body-bytes", 200, "mean size of a body, unless a row has its own")
 	flags.IntVar(&o.nodes, "nodes", 1, "1 for a single broker, or 3 for a cluster")
 	var slowFlags flag.FlagSet
 	o.slow.AddFlags(&slowFlags)
@@ -145,6 +146,11 @@ func run(ctx context.Context, o options, out, progress io.Writer) (err error) {
 			return err
 		}
 	}
+	if slices.ContainsFunc(rows, func(r *row) bool { return r.NeedsRelease }) {
+		if err := r.buildRelease(ctx); err != nil {
+			return err
+		}
+	}
 	if o.control {
 		r.programs[control] = r.programs[candidate]
 	}
@@ -163,12 +169,24 @@ type runner struct {
 	dir      string
 	machine  *slow.Machine    // nil if the trials run directly on this one
 	programs [numSides]string // each side's trial program; empty if the side does not run
+	released string           // the trial program of the previous release, if a row needs it
 	progress io.Writer
 }
 
 func (r *runner) build(ctx context.Context, s side, commit string) error {
 	v, err := r.builder.Build(ctx, commit, filepath.Join(r.dir, s.String()), trialPackage, "./cmd/leasemq-gateway")
 	r.programs[s] = filepath.Join(v.Dir, filepath.Base(trialPackage))
+	return err
+}
+
+// buildRelease sets r.released. The previous side has that program, unless --previous names another commit.
+func (r *runner) buildRelease(ctx context.Context) error {
+	if r.previous == versions.PreviousRelease {
+		r.released = r.programs[previous]
+		return nil
+	}
+	v, err := r.builder.Build(ctx, versions.PreviousRelease, filepath.Join(r.dir, "release"), trialPackage)
+	r.released = filepath.Join(v.Dir, filepath.Base(trialPackage))
 	return err
 }
 
@@ -227,7 +245,7 @@ func (r *runner) runTrial(ctx context.Context, row *row, s side) (result, error)
 	defer os.RemoveAll(data)
 	measured := result{jobs: row.Jobs}
 	args := []string{
-		"-row=" + row.Name, "-data=" + data, "-python=" + r.builder.Python, "-bodies=" + r.bodies,
+		"-row=" + row.Name, "-data=" + data, "-python=" + r.builder.Python, "-bodies=" + r.bodies, "-released=" + r.released,
 		fmt.Sprint("-body-bytes=", r.bodyBytes), fmt.Sprint("-nodes=", r.nodes),
 		fmt.Sprint("-scale=", r.scale), fmt.Sprint("-limit=", r.limit),
 	}

@@ -26,9 +26,10 @@ func (s side) String() string { return [...]string{"candidate", "previous", "con
 
 // row has the fields that the trial program lists, and the results.
 type row struct {
-	Name, Plain string
-	Jobs        int
-	results     [numSides][]result // by round
+	Name, Plain  string
+	Jobs         int
+	NeedsRelease bool               // its worker is that of the previous release
+	results      [numSides][]result // by round
 }
 
 // result is what a trial prints. Its times are 0 if the trial has failed.

@@ -6,7 +6,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -17,9 +19,16 @@ import (
 const (
 	defaultHandlers = 8
 	jobTime         = 10 * time.Millisecond // of the handlers that sleep
+
+	// sendBatchesInGo has the load of bench/peers.
+	batchMessages, batchConnections = 512, 4
 )
 
 var errFirstAttempt = errors.New("the first attempt fails")
+
+func dial(addr string) *client.Client {
+	return get(client.Dial(ctx, addr, client.Options{Logger: slog.New(slog.DiscardHandler)}))
+}
 
 // handle is the handler of all jobs that are no tasks.
 func (t *trial) handle(ctx context.Context, d *client.Delivery) (err error) {
@@ -132,6 +141,27 @@ func (t *trial) sendAll(replace bool) {
 
 func sendInGo(t *trial) {
 	t.measure(func() { t.sendAll(false) })
+	t.checkStored()
+}
+
+// sendBatchesInGo lets each connection send one batch at a time. The messages are made before the measurement.
+func sendBatchesInGo(t *trial) {
+	messages := make([]*client.Message, t.numJobs)
+	for job := range messages {
+		messages[job] = t.newMessage(job)
+	}
+	batches := slices.Collect(slices.Chunk(messages, batchMessages))
+	var producers [batchConnections]*client.Producer
+	for i := range producers {
+		producers[i] = dial(t.addr).Producer(client.ProducerOptions{})
+	}
+	t.measure(func() {
+		inParallel(batchConnections, func(connection int) {
+			for i := connection; i < len(batches); i += batchConnections {
+				get(producers[connection].SendBatch(ctx, topic, batches[i]))
+			}
+		})
+	})
 	t.checkStored()
 }
 

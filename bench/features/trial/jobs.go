@@ -23,6 +23,8 @@ const (
 	numCallers = 64
 	// fillBytes is the size of the batches that fill a topic.
 	fillBytes = 200_000
+	// noiseBytes is the distance after which random bodies recur. It exceeds every batch, so that they do not compress.
+	noiseBytes = 4 << 20
 )
 
 // setUp creates the topics and the group.
@@ -34,37 +36,53 @@ func (t *trial) setUp() {
 	for i := 1; i < t.numTopics; i++ {
 		t.topics = append(t.topics, topic+strconv.Itoa(i))
 	}
+	var filter []string
+	if t.numOthers > 0 {
+		filter = []string{tag}
+	}
 	inParallel(len(t.topics), func(i int) {
 		must(t.client.CreateTopicWith(ctx, t.topics[i], t.topic))
-		get(t.client.Subscribe(ctx, group, t.topics[i], client.SubscribeOptions{}))
+		get(t.client.Subscribe(ctx, group, t.topics[i], client.SubscribeOptions{Tags: filter}))
 	})
-	t.newBody = bodyMaker(t.meanBodyBytes())
+	t.newBody = bodyMaker(cmp.Or(t.bodies, *bodies), t.meanBodyBytes())
 	t.ids = make([]client.MessageID, t.numJobs)
 }
 
 func (t *trial) meanBodyBytes() int { return cmp.Or(t.bodyBytes, *bodyBytes) }
 
 // bodyMaker returns a function that copies a prepared body, so that making bodies adds little to a measurement.
-func bodyMaker(size int) func(job int) []byte {
-	if *bodies == "json" {
+func bodyMaker(kind string, size int) func(job int) []byte {
+	if kind == "json" {
 		pool := events.Pool(size)
 		return func(job int) []byte { return events.Renumber(pool[job%len(pool)], job) }
 	}
-	noise := make([]byte, size)
+	noise := make([]byte, noiseBytes+size)
 	rand.NewChaCha8([32]byte{}).Read(noise)
-	padding := base64.StdEncoding.EncodeToString(noise)[:size-events.NumberDigits]
-	return func(job int) []byte { return fmt.Appendf(nil, "%0*d%s", events.NumberDigits, job, padding) }
+	text := base64.StdEncoding.EncodeToString(noise)
+	return func(job int) []byte {
+		return fmt.Appendf(nil, "%0*d%s", events.NumberDigits, job, text[job*size%noiseBytes:][:size-events.NumberDigits])
+	}
 }
 
 func (t *trial) newMessage(job int) *client.Message {
 	m := &client.Message{Topic: t.topics[job%len(t.topics)], Tag: tag, Body: t.newBody(job)}
 	if t.numKeys > 0 {
-		m.OrderKey = "key-" + strconv.Itoa(job%t.numKeys)
+		m.OrderKey = "key-" + strconv.Itoa(t.keyOf(job))
 	}
 	if t.message != nil {
 		t.message(job, m)
 	}
 	return m
+}
+
+// appendOthers appends the messages before a job that the group's filter skips. Their numbers follow those of the jobs.
+func (t *trial) appendOthers(batch []*client.Message, job int) []*client.Message {
+	for i := range t.numOthers {
+		m := t.newMessage(t.numJobs + job*t.numOthers + i)
+		m.Tag = "other"
+		batch = append(batch, m)
+	}
+	return batch
 }
 
 // fill sends all jobs in batches, in the order of their numbers within each topic.
@@ -75,11 +93,13 @@ func (t *trial) fill() {
 			first := job
 			var batch []*client.Message
 			for ; job < t.numJobs && len(batch)*t.meanBodyBytes() < fillBytes; job += step {
-				batch = append(batch, t.newMessage(job))
+				batch = append(t.appendOthers(batch, job), t.newMessage(job))
 			}
 			for i, sent := range get(t.producer.SendBatch(ctx, batch[0].Topic, batch)) {
 				must(sent.Err)
-				t.ids[first+i*step] = sent.ID
+				if batch[i].Tag == tag {
+					t.ids[first+i/(1+t.numOthers)*step] = sent.ID
+				}
 			}
 		}
 	})

@@ -5,6 +5,7 @@ package main
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"strconv"
 	"sync/atomic"
 
@@ -14,7 +15,7 @@ import (
 // ledger checks that each job is done once. Jobs are numbered from 0.
 type ledger struct {
 	numJobs   int
-	keyStride int // in an ordered group, the distance between two jobs of a key; otherwise 0
+	before    []int // in an ordered group, the previous job of each job's key, or -1; otherwise nil
 	timesDone []atomic.Int32
 	numDone   atomic.Int64
 	allDone   chan struct{}
@@ -23,7 +24,12 @@ type ledger struct {
 func newLedger(numJobs int, f feature) *ledger {
 	l := &ledger{numJobs: numJobs, timesDone: make([]atomic.Int32, numJobs), allDone: make(chan struct{})}
 	if f.group.Ordered {
-		l.keyStride = f.numKeys
+		latest := slices.Repeat([]int{-1}, f.numKeys)
+		for job := range numJobs {
+			key := f.keyOf(job)
+			l.before = append(l.before, latest[key])
+			latest[key] = job
+		}
 	}
 	return l
 }
@@ -36,8 +42,11 @@ func numberOf(body []byte) int {
 }
 
 func (l *ledger) record(job int) {
-	if before := job - l.keyStride; l.keyStride > 0 && before >= 0 && l.timesDone[before].Load() == 0 {
-		must(fmt.Errorf("job %d ran before job %d of the same key", job, before))
+	if job >= l.numJobs {
+		must(fmt.Errorf("message %d ran, although it is no job of the group", job))
+	}
+	if l.before != nil && l.before[job] >= 0 && l.timesDone[l.before[job]].Load() == 0 {
+		must(fmt.Errorf("job %d ran before job %d of the same key", job, l.before[job]))
 	}
 	l.timesDone[job].Add(1)
 	if l.numDone.Add(1) == int64(l.numJobs) {

@@ -12,7 +12,6 @@ import (
 	"flag"
 	"fmt"
 	"log"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -36,6 +35,8 @@ var (
 	bodyBytes  = flag.Int("body-bytes", 200, "the usual size of a body")
 	flushCount = flag.String("flush-count", "", "the file of slow.Machine.FlushCount")
 	persistent = flag.Bool("persistent", false, "be a persistent process of leasemq work")
+	isWorker   = flag.Bool("worker", false, "be a Go worker for another trial")
+	released   = flag.String("released", "", "this program, as built with the previous release")
 
 	// ctx never ends, because the end of the process ends a trial and its children.
 	ctx = context.Background()
@@ -53,9 +54,16 @@ func main() {
 		servePersistently(action(os.Getenv("ACTION")))
 		return
 	}
+	if *isWorker {
+		if err := serveAsWorker(); err != nil {
+			log.Fatal(err)
+		}
+		return
+	}
 	type row struct {
-		Name, Plain string
-		Jobs        int
+		Name, Plain  string
+		Jobs         int
+		NeedsRelease bool // the row needs -released
 	}
 	var list []row
 	for _, p := range paths {
@@ -66,7 +74,7 @@ func main() {
 			}
 			for _, factor := range []int{1, 10} {
 				size := fmt.Sprint("/x", factor)
-				r := row{p.rowName(s.feature) + size, p.plainName() + size, max(1, int(float64(s.jobs*factor)**scale))}
+				r := row{p.rowName(s.feature) + size, p.plainName() + size, max(1, int(float64(s.jobs*factor)**scale)), p.via == previousGo}
 				if r.Name == *rowName {
 					printJSON(runTrial(p, f, r.Jobs))
 					return
@@ -120,7 +128,7 @@ func runTrial(p path, f feature, numJobs int) any {
 	defer t.servers.kill()
 	go func() {
 		t.startServers(p.via == "http")
-		t.client = get(client.Dial(ctx, t.addr, client.Options{Logger: slog.New(slog.DiscardHandler)}))
+		t.client = dial(t.addr)
 		t.producer = t.client.Producer(client.ProducerOptions{})
 		t.setUp()
 		p.run(t)

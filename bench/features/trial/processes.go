@@ -5,15 +5,19 @@ package main
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
 	"log"
 	"os"
 	"os/exec"
+	"os/signal"
 	"strconv"
+	"sync"
 	"syscall"
 
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -73,6 +77,36 @@ func (t *trial) setPause(ms uint64) {
 }
 
 func workInPython(t *trial) { t.workInProcess(t.command(*python, "-m", "leasemq", "worker:app")) }
+
+func workInPreviousGo(t *trial) { t.workInProcess(t.command(*released, "-worker")) }
+
+// serveAsWorker is the process of workInPreviousGo.
+func serveAsWorker() error {
+	working, stop := signal.NotifyContext(ctx, syscall.SIGTERM)
+	defer stop()
+	c, err := client.Dial(ctx, os.Getenv("LEASEMQ_ADDR"), client.Options{})
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	var mu sync.Mutex
+	var done []byte
+	err = c.Work(working, group, topic, func(_ context.Context, d *client.Delivery) error {
+		body, err := d.Body()
+		if err != nil {
+			return err
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		done = append(append(done, body[:headBytes]...), '\n')
+		return nil
+	}, client.Handlers(defaultHandlers))
+	if err != nil {
+		return err
+	}
+	_, err = os.Stdout.Write(done)
+	return err
+}
 
 func workWithProcesses(t *trial) {
 	t.workInProcess(t.leasemq("work", "--topic", topic, "--group", group, "--workers", fmt.Sprint(defaultHandlers),

@@ -15,14 +15,18 @@ import (
 
 // feature describes how jobs differ from plain ones. Every interface reads the same description.
 type feature struct {
-	topic     client.TopicOptions
-	group     client.GroupOptions
-	numTopics int // 0 means 1
-	numKeys   int // order keys, which the jobs take in turn
-	bodyBytes int // 0 means -body-bytes
-	message   func(job int, m *client.Message)
-	handlers  int // 0 means 8
-	action    action
+	topic       client.TopicOptions
+	group       client.GroupOptions
+	numTopics   int    // 0 means 1
+	numKeys     int    // order keys, which the jobs take in turn
+	isSkewed    bool   // the jobs take the keys at random instead, and some keys much more often than others
+	bodies      string // random or json; empty means -bodies
+	bodyBytes   int    // 0 means -body-bytes
+	numOthers   int    // messages before each job that the group's tag filter skips
+	memoryLimit string // the brokers' GOMEMLIMIT
+	message     func(job int, m *client.Message)
+	handlers    int // 0 means 8
+	action      action
 }
 
 // action is what a handler does besides recording its job. worker.py uses the same names.
@@ -42,6 +46,17 @@ const (
 
 // unreachedRate is a rate per second that no worker comes near.
 const unreachedRate = 10_000_000
+
+// A broker with leastMemory, the least that it asks for, has a cache of 16 MiB. That is the size of cacheJobs bodies of
+// 1 KiB, so the size x10 of a backlog has ten times as much.
+const leastMemory, cacheJobs = "256MiB", 16 << 10
+
+// keyedBacklog returns the feature in which a group with the given rules reads such a backlog. The jobs of a rare key lie
+// far apart, so a group that follows keys reads all over the backlog. With eight handlers, a fair group would mostly wait
+// for flushes.
+func keyedBacklog(rules client.GroupOptions) feature {
+	return feature{group: rules, numKeys: 10_000, isSkewed: true, bodies: "json", bodyBytes: 1024, memoryLimit: leastMemory, handlers: 64}
+}
 
 var features = map[string]feature{
 	"plain":            {},
@@ -73,6 +88,16 @@ var features = map[string]feature{
 	"delayed":          {message: func(job int, m *client.Message) { m.Delay = time.Hour + time.Duration(job)*time.Millisecond }},
 	"delayed-random":   {message: dueAtRandom},
 	"delayed-unique":   {message: func(job int, m *client.Message) { dueAtRandom(job, m); withUniqueKey(job, m) }},
+
+	"json":             {bodies: "json", bodyBytes: 1024},
+	"keyed-json":       {bodies: "json", bodyBytes: 1024, numKeys: 10_000},
+	"small-json":       {bodies: "json", bodyBytes: 100},
+	"small-keyed-json": {bodies: "json", bodyBytes: 100, numKeys: 10_000},
+	"small-random":     {bodies: "random", bodyBytes: 100},
+	"filtered-json":    {bodies: "json", bodyBytes: 1024, numOthers: 9},
+	"backlog":          keyedBacklog(client.GroupOptions{}),
+	"backlog-ordered":  keyedBacklog(client.GroupOptions{Ordered: true}),
+	"backlog-fair":     keyedBacklog(client.GroupOptions{Fair: true}),
 }
 
 // path is one operation through one interface. Without an operation, a worker drains a backlog.
@@ -89,6 +114,9 @@ type sized struct {
 	jobs    int
 }
 
+// previousGo is the interface of a Go worker of the previous release, whatever the version of the broker and the sender.
+const previousGo = "previous-go"
+
 var paths = []path{
 	{"", "go", workInGo, "", []sized{
 		{"plain", 100_000}, {"ordered", 20_000}, {"ordered-one-key", 500}, {"fair", 10_000}, {"three-per-key", 10_000},
@@ -98,6 +126,9 @@ var paths = []path{
 		{"results", 20_000}, {"output", 10_000}, {"checkpoints", 1000}, {"retries", 10_000}, {"dead", 10_000},
 		{"tasks", 20_000}, {"steps", 500},
 	}},
+	{"", "go", workInGo, "", []sized{{"json", 10_000}, {"filtered-json", 2000}}},
+	{"", "go", workInGo, "", []sized{{"backlog", cacheJobs}, {"backlog-ordered", cacheJobs}, {"backlog-fair", cacheJobs}}},
+	{"", previousGo, workInPreviousGo, "json/go", []sized{{"json", 10_000}}},
 	{"", "python", workInPython, "", []sized{
 		{"plain", 3000}, {"ordered", 2000}, {"large", 200}, {"results", 1000}, {"output", 1000}, {"checkpoints", 500},
 		{"retries", 500}, {"tasks", 1000}, {"steps", 200},
@@ -113,6 +144,9 @@ var paths = []path{
 		{"plain", 30_000}, {"order-keys", 30_000}, {"priorities", 30_000}, {"unique-keys", 30_000}, {"delayed-random", 30_000},
 		{"large", 200}, {"many-topics", 20_000},
 	}},
+	{"send", "go", sendInGo, "", []sized{{"json", 10_000}, {"keyed-json", 10_000}}},
+	{"send-batches", "go", sendBatchesInGo, "", []sized{{"json", 10_000}, {"keyed-json", 10_000}}},
+	{"send-batches", "go", sendBatchesInGo, "", []sized{{"small-json", 30_000}, {"small-keyed-json", 30_000}, {"small-random", 30_000}}},
 	{"send", "python", sendInPython, "", []sized{{"plain", 5000}, {"unique-keys", 5000}, {"delayed-random", 5000}}},
 	{"send", "command", sendByCommand, "", []sized{{"plain", 10_000}, {"unique-keys", 10_000}, {"delayed-random", 10_000}}},
 	{"send", "http", sendOverHTTP, "", []sized{{"plain", 2000}, {"unique-keys", 2000}, {"delayed-random", 2000}, {"large", 200}}},
@@ -143,6 +177,16 @@ func (p path) rowName(feature string) string {
 }
 
 func (p path) plainName() string { return cmp.Or(p.plain, p.rowName(p.rows[0].feature)) }
+
+// keyOf returns the number of a job's order key. The feature must have keys.
+func (f feature) keyOf(job int) int {
+	if !f.isSkewed {
+		return job % f.numKeys
+	}
+	// Of 10,000 keys, the most frequent has one job in a thousand, which an ordered group can still run in time.
+	random := rand.New(rand.NewPCG(uint64(job), 2))
+	return int(random.Float64() * random.Float64() * float64(f.numKeys))
+}
 
 func withPriority(job int, m *client.Message) {
 	m.Priority = [...]client.Priority{client.PriorityHigh, client.PriorityNormal, client.PriorityLow}[job%3]

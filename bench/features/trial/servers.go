@@ -27,6 +27,9 @@ type servers struct {
 }
 
 func (t *trial) startServers(withAPI bool) {
+	if t.memoryLimit != "" { // the brokers inherit it, while this process has already read its own
+		must(os.Setenv("GOMEMLIMIT", t.memoryLimit))
+	}
 	names, members := make([]string, *numNodes), make([]string, *numNodes)
 	for i := range names {
 		names[i] = fmt.Sprint("node", i)
