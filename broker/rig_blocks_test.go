@@ -163,6 +163,24 @@ func (p packing) encode(block *codec.Packer, first *codec.View) []byte {
 	return entry
 }
 
+// askingForBlocks returns a POP or PULL that asks for whole blocks, if the connection has the version for them.
+func (c *conn) askingForBlocks(body protocol.Body) protocol.Body {
+	if c.version < protocol.BlocksVersion {
+		return body
+	}
+	switch r := body.(type) {
+	case *protocol.PopRequest:
+		pop := *r
+		pop.Blocks = true
+		return &pop
+	case *protocol.PullRequest:
+		pull := *r
+		pull.Blocks = true
+		return &pull
+	}
+	return body
+}
+
 // withoutBlocks returns the body that an answer without runs would have if each message had a record of its own.
 func (c *conn) withoutBlocks(a answer) []byte {
 	var pop protocol.PopAnswer

@@ -33,6 +33,7 @@ type conn struct {
 
 	abbreviated map[uint64]int // the number of entries of each ACK with runs, by request id
 	packing     *packing       // how every SEND is packed, or nil
+	version     uint8          // of the protocol, if hello has chosen it
 }
 
 // rigAddr is the broker's end of every connection.
@@ -103,6 +104,7 @@ func (c *conn) start(code protocol.Opcode, flags protocol.Flags, body interface{
 	if send, ok := body.(*protocol.SendRequest); ok && c.packing != nil {
 		body = c.packing.pack(send)
 	}
+	body = c.askingForBlocks(body)
 	var b []byte
 	if body != nil {
 		b = body.Append(nil)
@@ -196,7 +198,9 @@ func (c *conn) close() { c.r.loop.Close(c) }
 
 func (c *conn) hello(features uint64) {
 	c.r.t.Helper()
-	c.ok(protocol.OpHello, 0, &protocol.HelloRequest{MinVersion: protocol.Version, MaxVersion: protocol.NewestVersion, Features: features}, nil)
+	var a protocol.HelloAnswer
+	c.ok(protocol.OpHello, 0, &protocol.HelloRequest{MinVersion: protocol.Version, MaxVersion: protocol.NewestVersion, Features: features}, &a)
+	c.version = a.Version
 }
 
 // greeted is a connection with all features.

@@ -143,6 +143,7 @@ func (s *Session) pull(ctx context.Context, o *PullOptions) (*protocol.PullAnswe
 	request := protocol.PullRequest{
 		Session: s.id, Topic: o.Topic, Queue: uint16(o.Queue), Claim: o.Claim, Offset: o.Offset,
 		Max: uint16(max(o.Max, 1)), MaxBytes: uint32(o.MaxBytes), AwaitMs: awaitMs(ctx, o.Await),
+		Blocks: s.client.link.limits.Load().takesBlocks(),
 	}
 	if err := request.Validate(); err != nil {
 		return nil, refused(protocol.OpPull, err)
@@ -151,7 +152,11 @@ func (s *Session) pull(ctx context.Context, o *PullOptions) (*protocol.PullAnswe
 		return nil, err
 	}
 	a := new(protocol.PullAnswer)
-	err := s.client.link.roundTripAliased(ctx, protocol.OpPull, &request, a)
+	c := s.client.link.newCall(protocol.OpPull, 0, 1<<minFrameClass)
+	if c.frame.b = request.Append(c.frame.b); request.Blocks {
+		c.version3Bytes = 1
+	}
+	err := s.client.link.doAliased(ctx, c, a)
 	s.endIfLost(err)
 	if err != nil {
 		return nil, err

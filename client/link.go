@@ -546,6 +546,11 @@ func (l *link) roundTrip(ctx context.Context, op protocol.Opcode, flags protocol
 func (l *link) roundTripAliased(ctx context.Context, op protocol.Opcode, request, answer protocol.Body) error {
 	c := l.newCall(op, 0, 1<<minFrameClass)
 	c.frame.b = request.Append(c.frame.b)
+	return l.doAliased(ctx, c, answer)
+}
+
+// doAliased is roundTripAliased for a call that has its frame. It takes over c.
+func (l *link) doAliased(ctx context.Context, c *call, answer protocol.Body) error {
 	owned, err := l.doInTurn(ctx, c)
 	if !owned {
 		return err

@@ -62,7 +62,7 @@ type GiveUpQueuesRequest struct {
 
 // PullRequest reads a queue that the session owns.
 //
-//wire:layout "PULL request" Session Claim Offset MaxBytes AwaitMs Max Queue Topic:name
+//wire:layout "PULL request" Session Claim Offset MaxBytes AwaitMs Max Queue Topic:name Blocks:optional
 type PullRequest struct {
 	Session  uint64
 	Claim    uint64
@@ -72,6 +72,7 @@ type PullRequest struct {
 	Max      uint16 // limit on the number of messages, 1 to MaxPopMessages
 	Queue    uint16
 	Topic    string
+	Blocks   bool // as in PopRequest
 }
 
 // PullAnswer contains log records. With the status EMPTY, it has no rows.

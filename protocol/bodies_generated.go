@@ -3570,10 +3570,14 @@ func (m *PopRequest) Append(dst []byte) []byte {
 	for i := range m.FilterTags {
 		dst = appendShort(dst, m.FilterTags[i])
 	}
-	if m.Prefetch == 0 {
+	if m.Prefetch == 0 && !m.Blocks {
 		return dst
 	}
 	dst = appendU16(dst, m.Prefetch)
+	if !m.Blocks {
+		return dst
+	}
+	dst = appendBool(dst, m.Blocks)
 	return dst
 }
 
@@ -3602,8 +3606,16 @@ func (m *PopRequest) Decode(b []byte) error {
 		m.Prefetch = 0
 	} else {
 		m.Prefetch = r.u16("prefetch")
-		if m.Prefetch == 0 {
+		if m.Prefetch == 0 && len(r.b) == 0 {
 			r.fail(Invalid, "prefetch", 0, "is present but zero")
+		}
+	}
+	if len(r.b) == 0 {
+		m.Blocks = false
+	} else {
+		m.Blocks = r.bool("blocks")
+		if !m.Blocks {
+			r.fail(Invalid, "blocks", 0, "is present but false")
 		}
 	}
 	return r.done()
@@ -3681,6 +3693,10 @@ func (m *PullRequest) Append(dst []byte) []byte {
 	dst = appendU16(dst, m.Max)
 	dst = appendU16(dst, m.Queue)
 	dst = appendShort(dst, m.Topic)
+	if !m.Blocks {
+		return dst
+	}
+	dst = appendBool(dst, m.Blocks)
 	return dst
 }
 
@@ -3695,6 +3711,14 @@ func (m *PullRequest) Decode(b []byte) error {
 	m.Max = r.u16("max")
 	m.Queue = r.u16("queue")
 	r.text("topic", MaxWireNameBytes, &m.Topic)
+	if len(r.b) == 0 {
+		m.Blocks = false
+	} else {
+		m.Blocks = r.bool("blocks")
+		if !m.Blocks {
+			r.fail(Invalid, "blocks", 0, "is present but false")
+		}
+	}
 	return r.done()
 }
 

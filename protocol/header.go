@@ -33,7 +33,7 @@ const (
 	Version uint8 = 1
 	// NewestVersion is the newest protocol version that HELLO can choose.
 	NewestVersion uint8 = 3
-	// BlocksVersion is the first version in which a SEND, and the answer to a POP or PULL, may have blocks.
+	// BlocksVersion is the first version in which a SEND may have blocks, and a POP or PULL may ask for them.
 	BlocksVersion uint8 = 3
 )
 

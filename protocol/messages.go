@@ -216,7 +216,7 @@ const (
 // PopRequest leases messages to a session. With FlagCreate, the broker creates the topic if it is missing.
 //
 //wire:layout "POP request" Session Sequence StartTimeMs GroupVersion MaxBytes InvisibleMs AwaitMs Max Slot PreviousLost
-//wire:layout Start Topic:name FilterTags:max=MaxFilterTags,as=Tag Prefetch:optional
+//wire:layout Start Topic:name FilterTags:max=MaxFilterTags,as=Tag Prefetch:placeholder Blocks:optional
 type PopRequest struct {
 	Session      uint64
 	Topic        string
@@ -234,6 +234,19 @@ type PopRequest struct {
 	// Prefetch is how many of the Max messages would wait for a handler. The client must start or release those within
 	// MaxPrefetchWaitMs. The field needs version 2.
 	Prefetch uint16
+	// Blocks lets the answer have whole blocks. The field needs BlocksVersion.
+	Blocks bool
+}
+
+// BlocksBytes returns how many bytes at the end of the body an older version lacks because of Blocks.
+func (m *PopRequest) BlocksBytes() int {
+	switch {
+	case !m.Blocks:
+		return 0
+	case m.Prefetch == 0:
+		return 2 + 1
+	}
+	return 1
 }
 
 // MaxPrefetchWaitMs is how long a client may keep a prefetched message of a group with key rules before it starts or

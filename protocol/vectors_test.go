@@ -327,6 +327,7 @@ func vectors() []vector {
 			Slot: 3, PreviousLost: true, Sequence: 9, Start: StartLatest, StartTimeMs: 1_700_000_000_000, GroupVersion: 12,
 		}).with(FlagCreate, 0),
 		request("POP", OpPop, &PopRequest{Session: session, Topic: "orders", Max: 32, Prefetch: 24}).of("a prefetched part"),
+		request("POP", OpPop, &PopRequest{Session: session, Topic: "orders", Max: 32, Prefetch: 24, Blocks: true}).of("a prefetched part").of("blocks"),
 		answer("POP", OpPop, &PopAnswer{Leased: 3, Waiting: 4, Rows: []LeaseRow{
 			{RecordOffset: 0, RecordLength: uint32(len(record)), Token: vectorEpoch<<32 | 11, Attempt: 2, RemainingMs: 29_990, RenewalsLeft: 3, Failures: 1, Expiries: 2, SessionLosses: 3, BudgetMs: 21_570_000, Receipt: receipt, Checkpoint: []byte("row 512")},
 			{RecordOffset: 0, RecordLength: uint32(len(record)), Token: vectorEpoch<<32 | 11, Attempt: 1, RemainingMs: 29_990, RenewalsLeft: UnlimitedRenewals, Receipt: countingBytes(0x20, ReceiptBytes)},
@@ -720,6 +721,9 @@ func vectors() []vector {
 			Results:    []SendResult{{Status: Invalid, Queue: 1, Offset: uint64(SendWrongShard)}, {Offset: 7}},
 			Duplicates: []uint32{1}, Shards: []string{"a", "b"},
 		}).of("DUPLICATES").of("SHARD_LIST"),
+		answer("SEND", OpSend, &SendAnswer{
+			Results: []SendResult{{Offset: 7}}, Duplicates: []uint32{0}, Shards: []string{"a"}, KeyQueues: 8,
+		}).of("DUPLICATES").of("SHARD_LIST").of("key queues"),
 		request("SET_KEY_LIMIT", OpSetKeyLimit, &SetKeyLimitRequest{Running: 20, PerSecond: UnlimitedPerKey, Group: "billing", Key: "customer 7"}),
 		request("SET_KEY_LIMIT", OpSetKeyLimit, &SetKeyLimitRequest{
 			Running: 3, PerSecond: 20, Group: "billing", Key: "customer 7", PeriodMs: 60_000,
@@ -745,6 +749,7 @@ func vectors() []vector {
 		request("GIVE_UP_QUEUES", OpGiveUpQueues, &GiveUpQueuesRequest{Session: session, Topic: "orders", Queues: []ClaimedQueue{{3, 5<<32 | 8}}}),
 		answer("GIVE_UP_QUEUES", OpGiveUpQueues, nil),
 		request("PULL", OpPull, &PullRequest{Session: session, Claim: 5<<32 | 7, Offset: 41, MaxBytes: 65_536, AwaitMs: 20_000, Max: 64, Queue: 2, Topic: "orders"}),
+		request("PULL", OpPull, &PullRequest{Session: session, Claim: 5<<32 | 7, Max: 64, Topic: "orders", Blocks: true}).of("blocks"),
 		answer("PULL", OpPull, &PullAnswer{Next: 42, End: 43, Rows: []RecordRange{{0, uint32(len(record))}}, Records: record}),
 		request("COMMIT_OFFSET", OpCommitOffset, &CommitOffsetRequest{Session: session, Topic: "orders", Queues: []QueueOffset{{2, 5<<32 | 7, 42}, {3, 5<<32 | 8, 813}}}),
 		answer("COMMIT_OFFSET", OpCommitOffset, &CommitOffsetAnswer{Results: []CommitResult{{Offset: 42}, {NotOwner, ReasonMoved, 815}}}),

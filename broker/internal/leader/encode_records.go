@@ -32,7 +32,7 @@ func (w *Pop) findWholeBlocks() {
 	res.blocks = res.blocks[:0]
 	for i := range res.rows {
 		row := &res.rows[i]
-		if row.block = noBlock; state.IsLastMember(row.flags) && w.conn.Version >= protocol.BlocksVersion {
+		if row.block = noBlock; state.IsLastMember(row.flags) && w.takesBlocks {
 			position, bytes := state.RecordOf(row.entry())
 			res.blocks = append(res.blocks, wholeBlock{position: position, bytes: bytes, members: state.MemberIndex(row.flags) + 1, at: -1})
 		}

@@ -34,7 +34,11 @@ func readPull(o *Request, b []byte) error {
 	if err := r.Validate(); err != nil {
 		return err
 	}
+	if r.Blocks && o.Version < protocol.BlocksVersion {
+		return errBlocksNeedVersion
+	}
 	w := o.newPop(r.Session, r.Max, r.MaxBytes, r.AwaitMs)
+	w.takesBlocks = r.Blocks
 	w.pull = pullTerms{on: true, queue: r.Queue, claim: r.Claim, offset: r.Offset}
 	return nil
 }
