@@ -46,7 +46,7 @@ const (
 // compressor decides which bodies of a producer to compress. After init, it is safe for concurrent use.
 type compressor struct {
 	aboveBytes    int
-	hasOwnLimit   bool // aboveBytes is ProducerOptions.CompressAbove
+	isDefault     bool // neither option is set
 	algorithm     codec.Compression
 	snappyIfSmall bool         // overrides algorithm for bodies of up to maxSmallBytes
 	skipsLeft     atomic.Int64 // if positive, how many more uniform bodies stay uncompressed
@@ -74,8 +74,9 @@ func (c *compressor) init(choice Compression, aboveBytes int) {
 		c.algorithm = codec.S2
 	}
 	if aboveBytes > 0 {
-		c.aboveBytes, c.hasOwnLimit = aboveBytes, true
+		c.aboveBytes = aboveBytes
 	}
+	c.isDefault = choice == CompressDefault && aboveBytes <= 0
 }
 
 // compress compresses the body of x if that is worthwhile. A body above the broker's limit is always tried, because the
@@ -139,7 +140,7 @@ func (c *compressor) compressBlock(bodies codec.Message, members int, buffer []b
 	if c.snappyIfSmall {
 		algorithm = codec.S2
 	}
-	if c.hasOwnLimit {
+	if !c.isDefault {
 		aboveBytes = min(aboveBytes, codec.MaxBlockBytes) * members
 	}
 	compressed := bodies

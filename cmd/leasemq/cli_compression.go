@@ -13,7 +13,7 @@ var compressionNames = []string{
 }
 
 // compressionUsage explains the values of a compressionFlag.
-const compressionUsage = "auto is Snappy above 512 bytes and zstd above 4 KiB; zstd and s2 apply above 4 KiB; " +
+const compressionUsage = "auto is Snappy for batches and above 512 bytes, and zstd above 4 KiB; zstd and s2 apply above 4 KiB; " +
 	"choose none if your consumers cannot decompress"
 
 // compressionFlag is the value of a flag that selects the compression of the messages that a command sends.
