@@ -164,7 +164,7 @@ func (p packing) encode(block *codec.Packer, first *codec.View) []byte {
 }
 
 // askingForBlocks returns a POP or PULL that asks for whole blocks, if the connection has the version for them.
-func (c *conn) askingForBlocks(body protocol.Body) protocol.Body {
+func (c *conn) askingForBlocks(body interface{ Append([]byte) []byte }) interface{ Append([]byte) []byte } {
 	if c.version < protocol.BlocksVersion {
 		return body
 	}
