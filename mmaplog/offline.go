@@ -351,6 +351,16 @@ func (r *Reader) ReadRecord(position uint64) (Record, error) {
 	return s.readRecord(r.geo.offset(position), size)
 }
 
+// ReadAt fills dst from a position, without verifying anything. dst must lie within one segment. Pages that the disk cannot
+// read appear as zeros.
+func (r *Reader) ReadAt(dst []byte, position uint64) error {
+	if err := r.checkPosition(position); err != nil {
+		return err
+	}
+	_, err := r.files[r.fileOf(position)].disk.ReadAt(dst, r.geo.offset(position))
+	return err
+}
+
 // fileOf returns the index of the file that contains a position, or -1.
 func (r *Reader) fileOf(position uint64) int {
 	base := position - uint64(r.geo.offset(position))

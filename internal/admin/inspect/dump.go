@@ -17,6 +17,8 @@ var errStopScan = errors.New("enough")
 // the files that were moved aside follow, file by file. If ended is true, tail describes the end of the log. ended is
 // false if the scan stopped earlier because of f.Limit, f.To or f.Until.
 //
+// A block has no line of its own. Each member appears as the MESSAGE or COPY record that it would have alone.
+//
 // Dump takes the names of topics and groups from the newest valid snapshot and from the records that it reads. If there
 // is no such snapshot, it also reads the part of the log that f skips, to learn the names.
 func Dump(ctx context.Context, dir string, f *Filter, each func(*Line) error) (tail mmaplog.Tail, ended bool, err error) {
@@ -52,6 +54,7 @@ type dump struct {
 	each    func(*Line) error
 	file    string // name of the moved-aside file being read, or "" for the log
 	emitted int
+	block   expansion
 }
 
 func (d *dump) full() bool { return d.f.Limit > 0 && d.emitted >= d.f.Limit }
@@ -180,6 +183,11 @@ func (d *dump) record(r mmaplog.Record) error {
 		d.names.learn(rec)
 		defer d.names.forget(rec)
 	}
+	if h.Type.IsBlock() {
+		if broken = d.block.parse(&r); broken == nil {
+			return d.members()
+		}
+	}
 	if !d.f.matchesHeader(h) {
 		return nil
 	}
@@ -188,7 +196,11 @@ func (d *dump) record(r mmaplog.Record) error {
 			return nil
 		}
 	}
-	l := d.line(&r, rec, broken)
+	return d.emit(d.line(&r, rec, broken))
+}
+
+// emit passes the line that was described last to the caller, if it matches the rest of the filter.
+func (d *dump) emit(l *Line) error {
 	if !d.f.matchesLine(l, &d.touched, d.names) {
 		return nil
 	}

@@ -87,10 +87,16 @@ func (f *Filter) matchesHeader(h *codec.Header) bool {
 	return true
 }
 
-// hasType reports whether the filter lists type t. GROUP also selects GROUP_RULES, so that it covers every record that
-// creates, changes or deletes a group.
+// widerTypes has the type that also selects a record. GROUP thus covers every record that creates, changes or deletes a group,
+// and MESSAGE covers every message, however it is stored.
+var widerTypes = map[codec.Type]codec.Type{
+	codec.TypeGroupRules: codec.TypeGroup, codec.TypeBlock: codec.TypeMessage, codec.TypeBlockCopy: codec.TypeCopy,
+}
+
+// hasType reports whether the filter selects type t.
 func (f *Filter) hasType(t codec.Type) bool {
-	return slices.Contains(f.Types, t) || t == codec.TypeGroupRules && slices.Contains(f.Types, codec.TypeGroup)
+	wider, ok := widerTypes[t]
+	return slices.Contains(f.Types, t) || ok && slices.Contains(f.Types, wider)
 }
 
 // matchesPlace reports whether a MESSAGE or COPY record can match, judging only by its assigned fields. This check

@@ -385,7 +385,7 @@ func (c *fileCheck) reportMismatch(b []byte, offset, position, got uint64) {
 
 // pointsTo describes what is at the log position that a wrong index entry names.
 func (x *indexCheck) pointsTo(position uint64) string {
-	r, err := x.r.ReadRecord(position)
+	r, err := x.tally.read(position)
 	if err != nil {
 		if bad, ok := errors.AsType[*mmaplog.RecordError](err); ok {
 			return fmt.Sprintf("points nowhere: there is no record at position %d (%s)", position, bad.What)

@@ -18,7 +18,7 @@ import (
 type Line struct {
 	File     string     `json:"file,omitempty"` // name of the moved-aside file; empty for a record in the log
 	Position uint64     `json:"position"`
-	Size     int64      `json:"size"` // bytes on disk, including the padding
+	Size     int64      `json:"size"` // bytes on disk, including the padding; for a member, its share of the block
 	Type     string     `json:"type"`
 	Epoch    uint32     `json:"epoch"`
 	Stored   time.Time  `json:"stored"`         // wall-clock time of the record
@@ -32,6 +32,9 @@ type Line struct {
 	Key       string `json:"key,omitempty"`
 	Tag       string `json:"tag,omitempty"`
 	OrderKey  string `json:"order_key,omitempty"`
+
+	// Block is set for a member of a block. Position is then that of its row.
+	Block *Membership `json:"block,omitempty"`
 
 	Group   string `json:"group,omitempty"`
 	Session string `json:"session,omitempty"` // a decimal string, because the id may not fit a float64
@@ -112,6 +115,8 @@ func (d *describer) message(l *Line, r *mmaplog.Record) {
 	d.stored(l, r, p.Topic, &p.Queue, &p.Offset, p.ID)
 }
 
+var compressionNames = map[codec.Compression]string{codec.Zstd: "zstd", codec.S2: "s2"}
+
 // stored fills in the fields that MESSAGE, COPY and DELAYED records have in common. offset is nil for a DELAYED record.
 func (d *describer) stored(l *Line, r *mmaplog.Record, topic uint32, queue *uint16, offset *uint64, id codec.MessageID) {
 	l.Topic, l.Queue, l.Offset, l.ID = d.names.topic(topic), queue, offset, id.String()
@@ -133,13 +138,7 @@ func (d *describer) stored(l *Line, r *mmaplog.Record, topic uint32, queue *uint
 		}
 	}
 	parts = append(parts, fmt.Sprintf("body %d bytes", len(v.Body)))
-	switch v.Compression {
-	case codec.Zstd:
-		l.Compression = "zstd"
-	case codec.S2:
-		l.Compression = "s2"
-	}
-	if l.Compression != "" {
+	if l.Compression = compressionNames[v.Compression]; l.Compression != "" {
 		parts = append(parts, l.Compression)
 	}
 	if d.body {

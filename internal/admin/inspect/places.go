@@ -1,7 +1,6 @@
 package inspect
 
 import (
-	"encoding/binary"
 	"sort"
 
 	"github.com/leasemq/leasemq/codec"
@@ -60,13 +59,4 @@ const entryRest = 8
 // entrySum returns the checksum of an index entry without its position.
 func entrySum(entry []byte) uint32 {
 	return codec.Checksum(0, entry[entryRest:consumequeue.EntryBytes])
-}
-
-// expectedEntry returns the encoded index entry that a MESSAGE record must have.
-func expectedEntry(h *codec.Header, p *codec.MessagePlace, v *codec.View) (b [consumequeue.EntryBytes]byte) {
-	binary.LittleEndian.PutUint64(b[0:], h.Position)
-	binary.LittleEndian.PutUint32(b[8:], h.Length)
-	binary.LittleEndian.PutUint64(b[16:], p.TagHash)
-	binary.LittleEndian.PutUint64(b[24:], codec.TagHash(v.OrderKey))
-	return b
 }

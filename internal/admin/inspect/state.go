@@ -14,6 +14,7 @@ var typeNames = map[codec.Type]string{
 	codec.TypeEntry: "ENTRY", codec.TypeMembers: "MEMBERS", codec.TypeFormat: "FORMAT", codec.TypeBackup: "BACKUP",
 	codec.TypeSite: "SITE", codec.TypeOtherSites: "OTHER_SITES",
 	codec.TypeMessage: "MESSAGE", codec.TypeCopy: "COPY", codec.TypeDelayed: "DELAYED", codec.TypeFire: "FIRE", codec.TypeRecall: "RECALL",
+	codec.TypeBlock: "BLOCK", codec.TypeBlockCopy: "BLOCK_COPY",
 	codec.TypeTopic: "TOPIC", codec.TypeGroup: "GROUP", codec.TypeSubscribe: "SUBSCRIBE", codec.TypeRetain: "RETAIN", codec.TypeKeep: "KEEP", codec.TypeReset: "RESET", codec.TypeFilter: "FILTER",
 	codec.TypeGrant: "GRANT", codec.TypeSettle: "SETTLE", codec.TypeChange: "CHANGE", codec.TypeExpire: "EXPIRE",
 	codec.TypeUnreadable: "UNREADABLE", codec.TypeWallClock: "WALL_CLOCK", codec.TypeForget: "FORGET", codec.TypeGroupRules: "GROUP_RULES", codec.TypeTopicRules: "TOPIC_RULES",

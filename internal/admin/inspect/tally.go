@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
 	"github.com/leasemq/leasemq/mmaplog"
 )
@@ -19,7 +20,7 @@ import (
 // then, tally learns of a queue from the first record that names it.
 type tally struct {
 	report  *Report
-	read    func(position uint64) (mmaplog.Record, error) // reads a record from the log
+	read    func(position uint64) (mmaplog.Record, error) // reads a record, or a member of a block, from the log
 	first   uint64                                        // first position of the log
 	placeOf func(position uint64) (file string, offset int64)
 	stored  uint64 // position of the newest snapshot; the index entries of earlier records must be stored
@@ -35,6 +36,7 @@ type tally struct {
 
 	state stateDecoder
 	view  codec.View
+	block expansion
 
 	segmentBytes uint64
 	delayed      *delay.Table
@@ -79,7 +81,10 @@ func (t *tally) record(r *mmaplog.Record) {
 		t.checkMessage(r)
 		return
 	case codec.TypeCopy:
-		t.checkCopy(r)
+		t.checkCopy(h, codec.ParseMessagePlace(r.Assigned), h.BornMs, func() []byte { return r.Payload })
+		return
+	case codec.TypeBlock, codec.TypeBlockCopy:
+		t.checkBlock(r)
 		return
 	case codec.TypeDelayed:
 		t.checkDelayed(r)
@@ -151,24 +156,38 @@ func (t *tally) nameOf(topic uint32, queue uint16) string {
 
 // namesRecord reports whether a broker can have given id to the record with the header h.
 func namesRecord(id codec.MessageID, h *codec.Header) bool {
+	return namesPosition(id, h.Epoch, h.Position, h.Position)
+}
+
+// namesPosition reports whether a broker can have given id to the message at a position. last is the position of the last
+// message in the same record, which decides how many digits of the id are random.
+func namesPosition(id codec.MessageID, epoch uint32, position, last uint64) bool {
 	_, serial := id.Parts()
-	return id == codec.NewMessageID(h.Epoch, h.Position) || id == codec.NewSaltedMessageID(h.Epoch, h.Position, serial)
+	_, lastSerial := codec.NewSaltedMessageID(epoch, last, serial).Parts()
+	return id == codec.NewMessageID(epoch, position) || id == codec.NewMessageID(epoch, lastSerial-(last-position))
 }
 
 func (t *tally) checkMessage(r *mmaplog.Record) {
 	h, p := &r.Header, codec.ParseMessagePlace(r.Assigned)
-	if !namesRecord(p.ID, h) {
-		t.find(h, "a MESSAGE record carries the id %s, which belongs to another record: two records for one message", p.ID)
-	}
 	if err := t.view.Parse(r.Payload); err != nil {
 		t.find(h, "a MESSAGE record has a correct checksum but cannot be decoded: %v", err)
 		t.view = codec.View{}
 	} else if codec.TagHash(t.view.Tag) != p.TagHash {
 		t.find(h, "a MESSAGE record has the tag %q and the hash %016x, which belongs to another tag", t.view.Tag, p.TagHash)
 	}
+	t.addMessage(h, &p, consumequeue.Entry{Position: h.Position, Size: h.Length, TagHash: p.TagHash, OrderHash: codec.TagHash(t.view.OrderKey)}, h.Position)
+}
+
+// addMessage checks the id and the offset of a new message in the record with the header h, and notes the index entry that it
+// must have. last is as for namesPosition.
+func (t *tally) addMessage(h *codec.Header, p *codec.MessagePlace, entry consumequeue.Entry, last uint64) {
+	kind := TypeName(h.Type)
+	if !namesPosition(p.ID, h.Epoch, entry.Position, last) {
+		t.find(h, "a %s record carries the id %s, which belongs to another record: two records for one message", kind, p.ID)
+	}
 	q := t.queue(p.Topic, p.Queue)
 	if q == nil {
-		t.find(h, "a MESSAGE record names %s, which does not exist", t.nameOf(p.Topic, p.Queue))
+		t.find(h, "a %s record names %s, which does not exist", kind, t.nameOf(p.Topic, p.Queue))
 		return
 	}
 	switch {
@@ -177,26 +196,26 @@ func (t *tally) checkMessage(r *mmaplog.Record) {
 		if position, _, ok := q.places.at(p.Offset); ok {
 			what = fmt.Sprintf("the record at position %d has the same offset: two records for one offset", position)
 		}
-		t.find(h, "a MESSAGE record has offset %d of %s, whose next offset is %d; %s", p.Offset, t.nameOf(p.Topic, p.Queue), q.next, what)
+		t.find(h, "a %s record has offset %d of %s, whose next offset is %d; %s", kind, p.Offset, t.nameOf(p.Topic, p.Queue), q.next, what)
 		return
 	case q.nextKnown && p.Offset > q.next:
-		t.find(h, "a MESSAGE record has offset %d of %s, whose next offset is %d: %d messages are missing", p.Offset, t.nameOf(p.Topic, p.Queue), q.next, p.Offset-q.next)
+		t.find(h, "a %s record has offset %d of %s, whose next offset is %d: %d messages are missing", kind, p.Offset, t.nameOf(p.Topic, p.Queue), q.next, p.Offset-q.next)
 	}
 	q.next, q.nextKnown = p.Offset+1, true
-	entry := expectedEntry(h, &p, &t.view)
-	q.places.add(p.Offset, h.Position, entrySum(entry[:]))
+	encoded := encodeEntry(entry)
+	q.places.add(p.Offset, entry.Position, entrySum(encoded[:]))
 }
 
-// checkCopy checks a COPY record, and compares it with the original if that is still in the log.
-func (t *tally) checkCopy(r *mmaplog.Record) {
-	h, p := &r.Header, codec.ParseMessagePlace(r.Assigned)
+// checkCopy checks a copy in the record with the header h, and compares it with the original if that is still in the log.
+func (t *tally) checkCopy(h *codec.Header, p codec.MessagePlace, bornMs int64, payload func() []byte) {
+	kind := TypeName(h.Type)
 	q := t.queue(p.Topic, p.Queue)
 	if q == nil {
-		t.find(h, "a COPY record names %s, which does not exist", t.nameOf(p.Topic, p.Queue))
+		t.find(h, "a %s record names %s, which does not exist", kind, t.nameOf(p.Topic, p.Queue))
 		return
 	}
 	if q.nextKnown && p.Offset >= q.next {
-		t.find(h, "a COPY record has offset %d of %s, whose next offset is %d", p.Offset, t.nameOf(p.Topic, p.Queue), q.next)
+		t.find(h, "a %s record has offset %d of %s, whose next offset is %d", kind, p.Offset, t.nameOf(p.Topic, p.Queue), q.next)
 	}
 	if q.copied == nil {
 		q.copied = map[uint64]bool{}
@@ -204,7 +223,7 @@ func (t *tally) checkCopy(r *mmaplog.Record) {
 	q.copied[p.Offset] = true
 	epoch, birth := p.ID.Birth()
 	if birth >= h.Position || epoch > h.Epoch {
-		t.find(h, "a COPY record carries the id %s, which belongs to a later message", p.ID)
+		t.find(h, "a %s record carries the id %s, which belongs to a later message", kind, p.ID)
 		return
 	}
 	if birth < t.first {
@@ -212,7 +231,7 @@ func (t *tally) checkCopy(r *mmaplog.Record) {
 	}
 	original, err := t.read(birth)
 	if err != nil {
-		t.find(h, "a COPY record carries the id %s, but there is no such message: %v", p.ID, err)
+		t.find(h, "a %s record carries the id %s, but there is no such message: %v", kind, p.ID, err)
 		return
 	}
 	o := p
@@ -223,30 +242,42 @@ func (t *tally) checkCopy(r *mmaplog.Record) {
 		d := codec.ParseDelayedPlace(original.Assigned)
 		o.Topic, o.Queue, o.TagHash, o.ID = d.Topic, d.Queue, d.TagHash, d.ID
 	default:
-		t.find(h, "a COPY record carries the id %s, but the record at that position is a %s", p.ID, TypeName(original.Header.Type))
+		t.find(h, "a %s record carries the id %s, but the record at that position is a %s", kind, p.ID, TypeName(original.Header.Type))
 		return
 	}
 	if o != p {
-		t.find(h, "a COPY record has offset %d of %s with the id %s, but its original has offset %d of %s with the id %s: they are not the same message",
-			p.Offset, t.nameOf(p.Topic, p.Queue), p.ID, o.Offset, t.nameOf(o.Topic, o.Queue), o.ID)
-	} else if !samePayload(&original, r.Payload) {
-		t.find(h, "a COPY record of %s has a different payload than its original at position %d", p.ID, birth)
-	} else if at := h.BornMs; at != 0 && at != original.Header.WallMs {
-		t.find(h, "a COPY record of %s says that it was first stored at %d ms, but its original at position %d says %d ms", p.ID, at, birth, original.Header.WallMs)
+		t.find(h, "a %s record has offset %d of %s with the id %s, but its original has offset %d of %s with the id %s: they are not the same message",
+			kind, p.Offset, t.nameOf(p.Topic, p.Queue), p.ID, o.Offset, t.nameOf(o.Topic, o.Queue), o.ID)
+	} else if !samePayload(&original, payload()) {
+		t.find(h, "a %s record of %s has a different payload than its original at position %d", kind, p.ID, birth)
+	} else if bornMs != 0 && bornMs != original.Header.WallMs {
+		t.find(h, "a %s record of %s says that it was first stored at %d ms, but its original at position %d says %d ms", kind, p.ID, bornMs, birth, original.Header.WallMs)
 	}
 }
 
 // samePayload reports whether a copy has the payload of its original. The due time of a delayed message may differ,
-// because the copy of a rescheduled message contains the new one.
+// because the copy of a rescheduled message contains the new one. A copy that is or was a member of a block names no producer.
 func samePayload(original *mmaplog.Record, copied []byte) bool {
 	if original.Header.Type != codec.TypeDelayed {
-		return bytes.Equal(original.Payload, copied)
+		return bytes.Equal(original.Payload, copied) || bytes.Equal(withoutProducer(original.Payload), copied)
 	}
 	a, b := bytes.Clone(original.Payload), bytes.Clone(copied)
 	sameDue := &codec.DelayedPlace{Kind: codec.DelayCalendar}
 	codec.NoteDue(a, sameDue, 0)
 	codec.NoteDue(b, sameDue, 0)
 	return bytes.Equal(a, b)
+}
+
+// withoutProducer returns a payload without its producer id and sequence, or nil if the payload is invalid.
+func withoutProducer(payload []byte) []byte {
+	var v codec.View
+	if v.Parse(payload) != nil {
+		return nil
+	}
+	m := v.Message()
+	m.ProducerID, m.Sequence = 0, 0
+	payload, _ = m.Append(nil) // it is empty after an error
+	return payload
 }
 
 func (t *tally) checkTopic(h *codec.Header, r *codec.Topic) {

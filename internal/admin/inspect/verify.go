@@ -266,7 +266,7 @@ func (v *verifier) recheckSnapshots() error {
 // would.
 func (v *verifier) scanLog() error {
 	v.tally = newTally(v.report, v.r.First(), uint64(v.r.SegmentBytes()))
-	v.tally.read = v.r.ReadRecord
+	v.tally.read = (&messageReader{log: v.r}).read
 	v.tally.placeOf = v.placeOf
 	if n := len(v.good); n > 0 {
 		v.tally.stored = v.good[n-1].position
