@@ -3,7 +3,6 @@ package retention
 import (
 	"cmp"
 	"errors"
-	"math"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
@@ -33,20 +32,18 @@ func (d *deletion) copyMessages() error {
 		if err != nil {
 			return err
 		}
-		budget := int64(math.MaxInt64)
-		if d.plan.Keeps.Has(plan.FirstUnfinished) { // the others are dropped
-			budget, x.more = plan.SmallBytes(d.conditions.SegmentBytes), false
+		if err := d.locateAll(x.live); err != nil {
+			return err
 		}
-		for i := range x.live {
-			if err := d.locate(&x.live[i]); err != nil {
-				return err
-			}
-			if budget -= copyBytes(x.live[i].entry); budget < 0 {
-				break
-			}
-			if err := d.copyOne(&x.live[i]); err != nil {
-				return err
-			}
+		if d.plan.Keeps.Has(plan.FirstUnfinished) { // the others are dropped
+			x.live, x.more = firstThatFit(x.live, plan.SmallBytes(d.conditions.SegmentBytes)), false
+		}
+		d.alsoCopies = nil
+		if x.more { // a block can span queues, and its copies would grow if each round took a part
+			d.alsoCopies = d.isInLaterRound
+		}
+		if err := d.copyAll(x.live); err != nil {
+			return err
 		}
 		if !x.more {
 			return nil
@@ -55,6 +52,35 @@ func (d *deletion) copyMessages() error {
 			return err
 		}
 	}
+}
+
+// firstThatFit returns the longest beginning of live whose copies surely fit into bytes.
+func firstThatFit(live []liveMessage, bytes int64) []liveMessage {
+	var copies copyTally
+	for i, m := range live {
+		copies.add(m.MessageName, m.entry)
+		if copies.mostBytes > bytes {
+			return live[:i]
+		}
+	}
+	return live
+}
+
+// isInLaterRound reports whether a later round would copy m, which is a member of a block in the segment. It completes m as
+// that round would.
+func (d *deletion) isInLaterRound(tx *journal.Tx, m *liveMessage) (isKept bool) {
+	queueSlot, ok := tx.State.Topics.QueueSlot(m.Topic, m.Queue)
+	if !ok || !d.contains(m.entry.Position) {
+		return false
+	}
+	m.keepInQueue = d.staysInQueue(tx, m.MessageName)
+	if at, copied := tx.State.Topics.CopyAt(queueSlot, m.Offset); copied {
+		return at.Position == m.entry.Position && d.r.mustKeep(tx, m)
+	}
+	for _, slot := range tx.State.Leases.SubsOf(m.Topic) {
+		d.r.eachKept(tx, slot, m.Queue, m.Offset, m.Offset+1, func(uint64) bool { isKept = true; return false })
+	}
+	return isKept || m.keepInQueue
 }
 
 // errRoundIsFull ends the gathering of a round.

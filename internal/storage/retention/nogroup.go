@@ -39,7 +39,7 @@ func (r *Retention) eachCopyLeftBehind(visit func(topic uint32, position uint64,
 	}
 	r.eachCopy(math.MaxUint64, func(tx *journal.Tx, m state.CopiedMessage) {
 		if topics[m.Topic] && !isVisible(tx, m.MessageName) {
-			visit(m.Topic, m.Entry.Position, copyBytes(m.Entry))
+			visit(m.Topic, m.Entry.Position, logBytes(m.Entry))
 		}
 	})
 }

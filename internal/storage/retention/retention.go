@@ -14,9 +14,9 @@
 //
 // # How a segment is deleted
 //
-//  1. The messages that the plan keeps are copied forward: COPY records repeat them at the end of the log (unread.go,
-//     gather.go, copy.go). They keep their offset, id and state (docs/decisions/006). Delayed messages (pending.go),
-//     attempt histories (history.go), steps (steps.go) and results (outcomes.go) are moved too.
+//  1. The messages that the plan keeps are copied forward: COPY and BLOCK_COPY records repeat them at the end of the log
+//     (unread.go, gather.go, copy.go). They keep their offset, id and state (docs/decisions/006). Delayed messages
+//     (pending.go), attempt histories (history.go), steps (steps.go) and results (outcomes.go) are moved too.
 //  2. RETAIN records advance the first offset, or begin, of each queue, for a batch of queues at a time (remove.go).
 //  3. When those records are durable, the file is deleted. After a crash in between, the next pass deletes it.
 //

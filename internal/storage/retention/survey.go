@@ -78,11 +78,11 @@ func (s *survey) measure(part plan.Parts) (a plan.Amount, err error) {
 		maps.Copy(s.inSegment, all)
 		return all[part], err
 	case plan.Late:
-		return s.measureLate()
+		return s.tally(s.addLate)
 	case plan.Visible:
-		return s.measureVisible()
+		return s.tally(s.addVisible)
 	case compactionLate:
-		return s.measureVisibleLate()
+		return s.tally(s.addVisibleLate)
 	case plan.Delayed:
 		_, a.CopyBytes = r.pendingIn(s.segment)
 	case plan.Steps:
@@ -101,13 +101,29 @@ func (s *survey) measure(part plan.Parts) (a plan.Amount, err error) {
 	return a, err
 }
 
+// tally measures the copies of the messages that add finds.
+func (s *survey) tally(add func(*copyTally) error) (plan.Amount, error) {
+	var total copyTally
+	err := add(&total)
+	return total.amount(s.r.messages), err
+}
+
 // measureNeeded measures the unfinished and the unread messages that a deletion would copy. They are measured together,
 // so that a message that several groups need counts once.
 func (s *survey) measureNeeded() (map[plan.Parts]plan.Amount, error) {
-	sizes := map[plan.Parts]plan.Amount{plan.Unfinished: {}, plan.Unread: {}, plan.Assigned: {}, plan.Ungrouped: {}, plan.DeadCopies: {}}
+	sizes := map[plan.Parts]*copyTally{plan.Unfinished: {}, plan.Unread: {}, plan.Assigned: {}, plan.Ungrouped: {}, plan.DeadCopies: {}}
+	err := s.addNeeded(sizes)
+	amounts := map[plan.Parts]plan.Amount{}
+	for part, copies := range sizes {
+		amounts[part] = copies.amount(s.r.messages)
+	}
+	return amounts, err
+}
+
+func (s *survey) addNeeded(sizes map[plan.Parts]*copyTally) error {
 	c, err := s.deletionCut()
 	if err != nil {
-		return sizes, err
+		return err
 	}
 	runs, hasUnfinished := runsByQueue(c.unread), map[state.QueueName]bool{}
 	for _, q := range s.r.unfinishedQueues() {
@@ -119,26 +135,26 @@ func (s *survey) measureNeeded() (map[plan.Parts]plan.Amount, error) {
 			part = plan.Unfinished
 		}
 		if part != 0 {
-			sizes[part] = sizes[part].Plus(plan.Amount{CopyBytes: copyBytes(m.Entry)})
+			sizes[part].add(m.MessageName, m.Entry)
 		}
 	})
 	for _, begin := range c.begins {
 		q := queueOf(begin)
 		var unfinished []uint64
 		if hasUnfinished[q] {
-			if unfinished, err = s.addUnfinished(sizes, q, begin.Begin); err != nil {
-				return sizes, err
+			if unfinished, err = s.addUnfinished(sizes[plan.Unfinished], q, begin.Begin); err != nil {
+				return err
 			}
 		}
 		if err := s.addUnread(sizes, runs[q], unfinished); err != nil {
-			return sizes, err
+			return err
 		}
 	}
-	return sizes, nil
+	return nil
 }
 
-// addUnfinished adds the unfinished messages of a queue below end that have no copy to sizes, and returns their offsets.
-func (s *survey) addUnfinished(sizes map[plan.Parts]plan.Amount, q state.QueueName, end uint64) (all []uint64, err error) {
+// addUnfinished adds the unfinished messages of a queue below end that have no copy to copies, and returns their offsets.
+func (s *survey) addUnfinished(copies *copyTally, q state.QueueName, end uint64) (all []uint64, err error) {
 	for from := uint64(0); from < end && err == nil; {
 		err = s.ifCurrent(func(tx *journal.Tx) error {
 			slot, ok := tx.State.Topics.QueueSlot(q.Topic, q.Queue)
@@ -155,27 +171,20 @@ func (s *survey) addUnfinished(sizes map[plan.Parts]plan.Amount, q state.QueueNa
 	if err != nil {
 		return nil, err
 	}
-	sum := sizes[plan.Unfinished]
-	err = s.r.eachEntry(q, all, func(_ uint64, entry consumequeue.Entry) { sum = sum.Plus(firstCopyOf(entry)) })
-	sizes[plan.Unfinished] = sum
+	err = s.r.eachEntry(q, all, func(offset uint64, entry consumequeue.Entry) { copies.addFirst(messageAt(q, offset), entry) })
 	return all, err
-}
-
-func firstCopyOf(entry consumequeue.Entry) plan.Amount {
-	return plan.Amount{CopyBytes: copyBytes(entry), NewCopies: 1}
 }
 
 // errTooMany ends a measurement that has found more messages than the memory allows.
 var errTooMany = errors.New("too many messages to copy")
 
 // addUnread adds the messages in the runs of one queue to sizes, unless they have a copy or are among unfinished.
-func (s *survey) addUnread(sizes map[plan.Parts]plan.Amount, runs []unreadRun, unfinished []uint64) error {
+func (s *survey) addUnread(sizes map[plan.Parts]*copyTally, runs []unreadRun, unfinished []uint64) error {
 	if len(runs) == 0 {
 		return nil
 	}
 	all, newCopies := spanOf(runs), int64(0)
 	err := s.r.eachBatch(all, func(from uint64, entries []consumequeue.Entry) error {
-		var sums [plan.DeadCopies + 1]plan.Amount // by part
 		err := s.ifCurrent(func(tx *journal.Tx) error {
 			slot, ok := tx.State.Topics.QueueSlot(all.Topic, all.Queue)
 			if !ok {
@@ -190,17 +199,15 @@ func (s *survey) addUnread(sizes map[plan.Parts]plan.Amount, runs []unreadRun, u
 				if _, copied := tx.State.Topics.CopyAt(slot, offset); copied {
 					continue
 				}
-				cost := firstCopyOf(entries[i])
 				if part.Has(plan.InPlace) && !s.contains(entries[i].Position) { // a later pass will copy it
-					cost.CopyBytes = 0
+					sizes[part].newCopies++
+				} else {
+					sizes[part].addFirst(messageAt(all.QueueName, offset), entries[i])
 				}
-				sums[part], newCopies = sums[part].Plus(cost), newCopies+1
+				newCopies++
 			}
 			return nil
 		})
-		for _, part := range [...]plan.Parts{plan.Unread, plan.Assigned, plan.Ungrouped, plan.DeadCopies} {
-			sizes[part] = sizes[part].Plus(sums[part])
-		}
 		// A late message can extend a run far beyond the segment.
 		if newCopies > s.conditions.MaxCopies && entries[len(entries)-1].Position >= s.end {
 			return cmp.Or(err, errTooMany)
@@ -213,18 +220,18 @@ func (s *survey) addUnread(sizes map[plan.Parts]plan.Amount, runs []unreadRun, u
 	return err
 }
 
-// measureLate measures the late messages that a deletion would copy.
-func (s *survey) measureLate() (total plan.Amount, err error) {
+// addLate adds the late messages that a deletion would copy.
+func (s *survey) addLate(total *copyTally) error {
 	c, err := s.deletionCut()
 	if err != nil {
-		return total, err
+		return err
 	}
 	for _, late := range c.late {
 		needs, err := s.lateNeeds(late, &s.conditions)
 		switch {
 		case err != nil:
 		case needs.scan || late.keepAll:
-			err = s.addRange(&total, late.queueRange, late.keepAll)
+			err = s.addRange(total, late.queueRange, late.keepAll)
 		default:
 			var found []liveMessage
 			err = s.r.eachEntry(late.QueueName, needs.offsets, func(offset uint64, entry consumequeue.Entry) {
@@ -232,45 +239,45 @@ func (s *survey) measureLate() (total plan.Amount, err error) {
 					found = append(found, liveMessage{MessageName: messageAt(late.QueueName, offset), entry: entry})
 				}
 			})
-			err = cmp.Or(err, s.addMessages(&total, found))
+			err = cmp.Or(err, s.addMessages(total, found))
 		}
 		if err != nil {
-			return total, err
+			return err
 		}
 	}
-	return total, nil
+	return nil
 }
 
-// measureVisible measures the messages that a compaction would copy, apart from the late ones.
-func (s *survey) measureVisible() (total plan.Amount, err error) {
+// addVisible adds the messages that a compaction would copy, apart from the late ones.
+func (s *survey) addVisible(total *copyTally) error {
 	c, err := s.compactionCut()
 	if err != nil {
-		return total, err
+		return err
 	}
 	s.r.eachCopy(s.end, func(tx *journal.Tx, m state.CopiedMessage) {
 		if isVisible(tx, m.MessageName) || s.r.isWanted(tx, m.MessageName, m.Entry.TagHash) {
-			total.CopyBytes += copyBytes(m.Entry)
+			total.add(m.MessageName, m.Entry)
 		}
 	})
 	for _, q := range c.inPlace {
-		if err := s.addRange(&total, q, true); err != nil {
-			return total, err
+		if err := s.addRange(total, q, true); err != nil {
+			return err
 		}
 	}
-	return total, nil
+	return nil
 }
 
-// measureVisibleLate measures the late messages that a compaction would copy.
-func (s *survey) measureVisibleLate() (total plan.Amount, err error) {
+// addVisibleLate adds the late messages that a compaction would copy.
+func (s *survey) addVisibleLate(total *copyTally) error {
 	c, err := s.compactionCut()
 	for i := 0; err == nil && i < len(c.late); i++ {
-		err = s.addRange(&total, c.late[i].queueRange, true)
+		err = s.addRange(total, c.late[i].queueRange, true)
 	}
-	return total, err
+	return err
 }
 
 // addRange is addMessages for the messages of a range whose records are in the segment.
-func (s *survey) addRange(total *plan.Amount, q queueRange, keepInQueue bool) error {
+func (s *survey) addRange(total *copyTally, q queueRange, keepInQueue bool) error {
 	var found []liveMessage
 	return s.r.eachBatch(q, func(from uint64, entries []consumequeue.Entry) error {
 		found = found[:0]
@@ -285,8 +292,8 @@ func (s *survey) addRange(total *plan.Amount, q queueRange, keepInQueue bool) er
 }
 
 // addMessages adds those of found that have yet to be copied to total.
-func (s *survey) addMessages(total *plan.Amount, found []liveMessage) error {
-	return s.eachToCopy(s.segment, found, func(m liveMessage) { *total = total.Plus(firstCopyOf(m.entry)) })
+func (s *survey) addMessages(total *copyTally, found []liveMessage) error {
+	return s.eachToCopy(s.segment, found, func(m liveMessage) { total.addFirst(m.MessageName, m.entry) })
 }
 
 // HasMessages implements plan.Survey.

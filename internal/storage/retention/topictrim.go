@@ -22,6 +22,7 @@ const (
 // trimTopic removes the ranges in trims from a topic, one record per hold of the journal lock.
 func (r *Retention) trimTopic(run background.Run, t *limitedTopic, trims []codec.QueueTrim) {
 	c := newCopier(pass{r, run}, new(int64))
+	c.leavesAcks = true
 	removed, dropped := r.removals(t.id)
 	for len(trims) > 0 {
 		var toCopy []liveMessage
@@ -124,25 +125,10 @@ func (c *copier) trimTo(tx *journal.Tx, topic uint32, x *codec.QueueTrim, left *
 
 // copySurvivors copies the messages that must survive a trim to the end of the log.
 func (c *copier) copySurvivors(toCopy []liveMessage) error {
-	for i := range toCopy {
-		m := &toCopy[i]
-		if err := c.locate(m); err != nil {
-			return err
-		}
-		err := c.ifCurrent(func(tx *journal.Tx) error {
-			if !c.r.mayDrop(tx, int(copyBytes(m.entry))+2*maxSmallBytes) {
-				return errNoRoom
-			}
-			return nil
-		})
-		if err != nil {
-			return err
-		}
-		if err := c.copyOne(m); err != nil {
-			return err
-		}
+	if err := c.locateAll(toCopy); err != nil {
+		return err
 	}
-	return nil
+	return c.copyAll(toCopy)
 }
 
 // topicLoss counts the messages that a topic's limits have removed since the last warning about it.

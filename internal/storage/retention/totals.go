@@ -11,7 +11,8 @@ import (
 	"github.com/leasemq/leasemq/internal/storage/retention/plan"
 )
 
-// This file estimates how much of the whole log has to be kept.
+// This file estimates how much of the whole log has to be kept. A member of a block counts with its share. Its copy can be
+// larger, but then has a share of its own, so a round of copying that was begun on too low an estimate is not repeated.
 
 // InLog implements plan.Survey.
 func (s *survey) InLog(parts plan.Parts) (total plan.Amount) {
@@ -168,7 +169,7 @@ func copiedBytes(tx *journal.Tx, q state.QueueName, offsets []uint64) (bytes int
 	rest = offsets[:0]
 	for _, offset := range offsets {
 		if entry, copied := tx.State.Topics.CopyAt(slot, offset); copied {
-			bytes += copyBytes(entry)
+			bytes += logBytes(entry)
 		} else {
 			rest = append(rest, offset)
 		}
@@ -178,7 +179,7 @@ func copiedBytes(tx *journal.Tx, q state.QueueName, offsets []uint64) (bytes int
 
 // copyBytesAt returns the total size of copies of the messages at the sorted offsets of a queue.
 func (r *Retention) copyBytesAt(q state.QueueName, offsets []uint64) (bytes int64, err error) {
-	err = r.eachEntry(q, offsets, func(_ uint64, entry consumequeue.Entry) { bytes += copyBytes(entry) })
+	err = r.eachEntry(q, offsets, func(_ uint64, entry consumequeue.Entry) { bytes += logBytes(entry) })
 	return bytes, ignoreEmptied(err)
 }
 
@@ -213,7 +214,7 @@ func (r *Retention) estimateBytes(q queueRange, counts func(offset uint64, entry
 		err := r.eachBatch(queueRange{q.QueueName, at, to}, func(from uint64, entries []consumequeue.Entry) error {
 			for i := range entries {
 				if counts(from+uint64(i), &entries[i]) {
-					sum += copyBytes(entries[i])
+					sum += logBytes(entries[i])
 				}
 			}
 			return nil
@@ -256,7 +257,7 @@ func (r *Retention) visibleBytes() (int64, error) {
 	}
 	r.eachCopy(math.MaxUint64, func(tx *journal.Tx, m state.CopiedMessage) {
 		if !isVisible(tx, m.MessageName) && r.isWanted(tx, m.MessageName, m.Entry.TagHash) {
-			bytes += copyBytes(m.Entry)
+			bytes += logBytes(m.Entry)
 		}
 	})
 	all := r.wholeLog()

@@ -56,8 +56,17 @@ type expandedBlock struct {
 
 var expandedBlocks = sync.Pool{New: func() any { return new(expandedBlock) }}
 
-// load reads the block that an index entry describes, and checks that it has the member with the index.
+// load is readStored, and then decompresses the bodies.
 func (b *expandedBlock) load(position uint64, bytes, index int, read func(dst []byte, position uint64) error) error {
+	if err := b.readStored(position, bytes, index, read); err != nil {
+		return err
+	}
+	_ = b.Decompress(&b.bodies) // the consumers of such members get the error
+	return nil
+}
+
+// readStored reads the block that an index entry describes, and checks that it has the member with the index.
+func (b *expandedBlock) readStored(position uint64, bytes, index int, read func(dst []byte, position uint64) error) error {
 	if bytes < codec.MemberRowAt(index+1) {
 		return errWrongEntry
 	}
@@ -74,7 +83,6 @@ func (b *expandedBlock) load(position uint64, bytes, index int, read func(dst []
 	if index >= b.Len() {
 		return errWrongEntry
 	}
-	_ = b.Decompress(&b.bodies) // the consumers of such members get the error
 	return nil
 }
 

@@ -193,7 +193,12 @@ func (r *Reader) placeOf(name state.MessageName) (at place) {
 
 // readRestoring is readAt, but tries again after the record was restored from another node.
 func (r *Reader) readRestoring(name state.MessageName, entry consumequeue.Entry, bytes int) (Message, error) {
-	m, err := r.readAt(name, entry, bytes)
+	return r.restoring(entry, func() (Message, error) { return r.readAt(name, entry, bytes) })
+}
+
+// restoring calls read for the record at an entry, and again if that fails and the log then has a good record there.
+func (r *Reader) restoring(entry consumequeue.Entry, read func() (Message, error)) (Message, error) {
+	m, err := read()
 	if err == nil || errors.Is(err, mmaplog.ErrRemoved) || errors.Is(err, mmaplog.ErrClosed) {
 		return m, err
 	}
@@ -209,7 +214,7 @@ func (r *Reader) readRestoring(name state.MessageName, entry consumequeue.Entry,
 		return m, failed
 	}
 	// The log has a good record at the position now, so no further error proves a loss.
-	return r.readAt(name, entry, bytes)
+	return read()
 }
 
 // readAt reads the first bytes of the record at an entry. If only the checksum is wrong, it returns the message together
