@@ -95,13 +95,15 @@ func (sd *Sender) keepsQueueOrder(batch *Batch, to *destination) bool {
 	lastEntries := slices.Grow(sd.lastEntries[:0], queues)[:queues]
 	clear(lastEntries)
 	sd.lastEntries = lastEntries
+	probe := *to // only a message that is stored may use up the topic's turn
+	probe.turn, probe.hasTurn = sd.peekTurn(to.topicSlot), true
 	var refusal protocol.SendResult
 	for rank, at := range batch.sent.Messages {
 		m := &batch.Messages[rank]
 		if !m.check(to.levelQueues, to.queue, &refusal) {
 			continue
 		}
-		last := &lastEntries[sd.queueFor(m, to)]
+		last := &lastEntries[sd.queueFor(m, &probe)]
 		if at.Entry < *last {
 			return false
 		}
