@@ -39,6 +39,10 @@ func TestBlocksChangeNoOutcome(t *testing.T) {
 			met.add(with.met)
 		})
 	}
+	if *seedFlag != 0 {
+		run(0)
+		return
+	}
 	for i := range seeds {
 		run(i)
 	}

@@ -41,7 +41,8 @@ const rigAddr = "192.0.2.1:7650"
 
 type answer struct {
 	protocol.Header
-	body []byte
+	body   []byte
+	asSent []byte // the body with its runs and blocks
 }
 
 func (r *rig) dial() *conn {
@@ -78,7 +79,8 @@ func (c *conn) read() {
 			c.r.t.Fatalf("an answer: %v", err)
 		}
 		n := protocol.HeaderBytes + int(h.BodyLen)
-		a := answer{h, append([]byte(nil), c.out[protocol.HeaderBytes:n]...)}
+		body := append([]byte(nil), c.out[protocol.HeaderBytes:n]...)
+		a := answer{h, body, body}
 		c.out = c.out[n:]
 		if h.RequestID == 0 {
 			c.pushes = append(c.pushes, a)

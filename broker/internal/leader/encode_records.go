@@ -142,7 +142,7 @@ func fromRecords(records map[uint64][]byte) recordsReader {
 }
 
 // checkBlocks verifies the whole blocks among the records of an answer, and is checkRow for their members.
-func (en *encoder) checkBlocks(w *Pop, records []byte) (members int, ok bool) {
+func (en *encoder) checkBlocks(w *Pop, records []byte) bool {
 	res := &w.result
 	var r codec.BlockRecord
 	for number := range res.blocks {
@@ -153,20 +153,28 @@ func (en *encoder) checkBlocks(w *Pop, records []byte) (members int, ok bool) {
 		record := records[b.at:][:b.bytes]
 		if r.Read(record) != nil || r.Header.Position != b.position || r.Len() != b.members || r.Topic != w.topic {
 			en.records.Forget()
-			return 0, false
+			return false
 		}
 		for i, left := 0, b.members; left > 0; i++ {
 			if int(res.rows[i].block) != number {
 				continue
 			}
 			if left--; !en.checkMember(w, i, &r) {
-				return 0, false
+				return false
 			}
 		}
 		en.ShowWallTime(record)
-		members += b.members
 	}
-	return members, true
+	return true
+}
+
+// countWholeBlocks counts the members of the whole blocks in an answer that will not be encoded again.
+func (en *encoder) countWholeBlocks(w *Pop) {
+	for _, b := range w.result.blocks {
+		if b.at >= 0 {
+			en.Stats.DeliveredInBlocks.Add(uint64(b.members))
+		}
+	}
 }
 
 // checkMember is checkRow for row i, which is a member of the verified block r.

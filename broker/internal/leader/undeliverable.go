@@ -46,6 +46,7 @@ func (en *encoder) encodeFromDisk(w *Pop) []byte {
 		}
 		time.Sleep(ringPause)
 	}
+	en.countWholeBlocks(w)
 	return frame
 }
 
