@@ -131,6 +131,8 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 			return 16
 		}
 		return 15
+	case codec.TypeBlock, codec.TypeBlockCopy:
+		return 16
 	case codec.TypeKeyRate, codec.TypeOtherSites:
 		return 15
 	case codec.TypeFilter, codec.TypeKeyLimit, codec.TypeGrantByKey:
@@ -234,6 +236,8 @@ func rowVersion(kind codec.RowKind) uint32 {
 		return 13
 	case kind == codec.RowCheckpointSums, kind == codec.RowKeyRate, kind == codec.RowOtherSites, kind == codec.RowSources:
 		return 15
+	case kind == codec.RowMemberCopy:
+		return 16
 	}
 	return newestFormat
 }

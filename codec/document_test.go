@@ -86,6 +86,7 @@ var documented = []struct {
 	{name: "row 2, EPOCH", value: EpochRow{}},
 	{name: "row 3, TOPIC", value: TopicRow{}},
 	{name: "row 4, COPY", value: CopyRow{}},
+	{name: "row 152, MEMBER_COPY", lines: append([]string{"u32 flags"}, layoutLines(reflect.TypeFor[CopyRow]())...)},
 	{name: "row 5, GROUP", value: GroupRow{}},
 	{name: "row 6, SESSION", value: SessionRow{}},
 	{name: "row 7, SUBSCRIPTION", value: SubscriptionRow{}},

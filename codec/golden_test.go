@@ -357,6 +357,11 @@ func vectors() []vector {
 		stateVector("row TOPIC", &TopicRow{
 			ID: 0x01020304, UniqueKeyMs: 0x11121314, Name: []byte("orders"), Queues: []QueueRange{{0x2122232425262728, 0x3132333435363738}, {0, 1}},
 		}),
+		blockVector("record BLOCK", TypeBlock),
+		blockVector("record BLOCK_COPY", TypeBlockCopy),
+		stateVector("row MEMBER_COPY", &MemberCopyRow{Flags: 0x71727374, CopyRow: CopyRow{
+			Topic: 0x01020304, Queue: 0x1112, Offset: 0x2122232425262728, Position: 0x3132333435363738, Size: 0x41424344,
+		}}),
 		stateVector("row COPY", &CopyRow{
 			Topic: 0x01020304, Queue: 0x0506, Offset: 0x1112131415161718, Position: 0x2122232425262728, Size: 0x31323334,
 			TagHash: 0x4142434445464748, OrderHash: 0x5152535455565758,

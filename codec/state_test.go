@@ -61,7 +61,8 @@ func stateRecords() []stateRecord {
 	return []stateRecord{
 		new(Topic), new(Group), new(Subscribe), new(Grant), new(Settle), new(Change), new(Expire), new(Unreadable),
 		new(SessionStart), new(SessionEnd), new(Retain), new(Abandon),
-		new(StateRow), new(EpochRow), new(TopicRow), new(CopyRow), new(GroupRow), new(GroupRules), new(Keep), new(TopicRules), new(TopicRulesRow), new(GroupRulesRow), new(SessionRow), new(SubscriptionRow),
+		new(StateRow), new(EpochRow), new(TopicRow), new(CopyRow), new(MemberCopyRow),
+		new(GroupRow), new(GroupRules), new(Keep), new(TopicRules), new(TopicRulesRow), new(GroupRulesRow), new(SessionRow), new(SubscriptionRow),
 		new(KeyHolds), new(LeaseKeys), new(Step), new(StepsEnd), new(StepJobRow), new(StepRow), new(StepChildRow), new(FormerTopicRow),
 		new(Site), new(OtherSites),
 		new(UniqueRule), new(TaskGroups), new(KeyTagRow), new(KeyClassRow), new(TakenKeyRow), new(KeyRecordRow), new(StepsExpire), new(FlaggedStepRow), new(FinishedJobRow), new(FinishedStepRow),

@@ -62,6 +62,7 @@ type rig struct {
 	server *brokertest.Server
 	c      *client.Client
 	n      int
+	blocks bool // send makes blocks of small messages
 
 	removed map[string][]byte // contents of the segments before retention deleted them, by path
 }
@@ -149,9 +150,17 @@ func (r *rig) send(topic string, bodies ...string) []client.SendResult {
 	for i, body := range bodies {
 		messages[i] = &client.Message{Topic: topic, Body: []byte(body), Key: "k-" + body[:min(len(body), 8)], Tag: "blue"}
 	}
-	results, err := p.SendBatch(r.t.Context(), topic, messages)
-	if err != nil {
-		r.t.Fatal(err)
+	perBatch := len(messages)
+	if !r.blocks && len(bodies[0]) <= codec.MaxMemberBodyBytes {
+		perBatch = 1
+	}
+	var results []client.SendResult
+	for batch := range slices.Chunk(messages, perBatch) {
+		sent, err := p.SendBatch(r.t.Context(), topic, batch)
+		if err != nil {
+			r.t.Fatal(err)
+		}
+		results = append(results, sent...)
 	}
 	return results
 }
