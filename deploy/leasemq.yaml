@@ -166,8 +166,9 @@ limit:
 # none. Default: required if that CA and --api-tls are set
 #api-client-cert: required
 
-# compression of the bodies that are sent through --api: auto is Snappy above 512 bytes and zstd above 4 KiB; zstd and
-# s2 apply above 4 KiB; choose none if your consumers cannot decompress. Possible: auto, zstd, s2, none. Default: auto
+# compression of the bodies that are sent through --api: auto is Snappy for batches and above 512 bytes, and zstd
+# above 4 KiB; zstd and s2 apply above 4 KiB; choose none if your consumers cannot decompress. Possible: auto, zstd,
+# s2, none. Default: auto
 #api-compress: auto
 
 # where profiles for go tool pprof are served; use a loopback address. Possible: HOST:PORT. Default: nowhere
