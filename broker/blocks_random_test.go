@@ -122,6 +122,7 @@ func playBlockWork(t *testing.T, seed uint64, withBlocks bool) *blockWork {
 // connect prepares a broker that has just started.
 func (w *blockWork) connect() {
 	w.e.node.Blocks.Off = !w.withBlocks
+	w.e.leader().KeepIndexInMemory() // a pop skips a queue whose index is being loaded
 	(&lockstep{rig: w.rig}).loadIndex()
 	w.c, w.old = one(w.rnd, w.greeted, w.dialWithFeatures)(), w.dialWithoutBlocks()
 }
@@ -166,8 +167,8 @@ func (w *blockWork) note(what string, values ...any) {
 	w.transcript = append(w.transcript, string(line))
 }
 
-// ignoredFields are the fields of answers that depend on ids, on positions or on the packing. Records are noted separately.
-var ignoredFields = []string{"Receipt", "Records", "Record", "RecordOffset", "KeptLog", "Handle", "Position", "KeyQueues"}
+// ignoredFields are the fields of answers that depend on ids, positions, sizes or the packing. Records are noted separately.
+var ignoredFields = []string{"Receipt", "Records", "Record", "RecordOffset", "RecordLength", "Bytes", "KeptLog", "Handle", "Position", "KeyQueues"}
 
 // appendValue prints v with numbers instead of ids, and without the fields that may differ.
 func (w *blockWork) appendValue(dst []byte, v reflect.Value) []byte {
@@ -175,7 +176,7 @@ func (w *blockWork) appendValue(dst []byte, v reflect.Value) []byte {
 	case v.Kind() == reflect.Array && v.CanConvert(reflect.TypeFor[codec.MessageID]()):
 		return fmt.Append(dst, "#", w.numberOf(v.Convert(reflect.TypeFor[codec.MessageID]()).Interface().(codec.MessageID)))
 	case v.Type() == reflect.TypeFor[protocol.RecordRange]():
-		return fmt.Append(dst, v.FieldByName("Length"))
+		return append(dst, "record"...)
 	case v.Kind() == reflect.Slice && v.Type().Elem().Kind() == reflect.Uint8:
 		return fmt.Appendf(dst, "%q", v.Bytes())
 	case v.Kind() == reflect.Slice:
@@ -208,8 +209,15 @@ func (w *blockWork) noteRecord(record []byte) codec.MessageID {
 	if err != nil {
 		w.t.Fatal(err)
 	}
+	var v codec.View
+	if err := v.Parse(payload); err != nil {
+		w.t.Fatal(err)
+	}
+	if h.Type == codec.TypeCopy { // the copy of a member has lost them, and only a send needs them
+		v.ProducerID, v.Sequence = 0, 0
+	}
 	place := codec.ParseMessagePlace(assigned)
-	w.note("record", h.Type, h.Born(), place, payload)
+	w.note("record", h.Type, h.Born(), place, v.Message())
 	return place.ID
 }
 
@@ -334,6 +342,9 @@ func (w *blockWork) anyConsumer() *blockConsumer {
 func (w *blockWork) consume() {
 	x, c := w.anyConsumer(), one(w.rnd, w.c, w.c, w.c, w.old)
 	most, mostBytes := one[uint16](w.rnd, 1, 2, 17, 64, 256, 256), one[uint32](w.rnd, 0, 0, 0, 100, 3000)
+	if w.met["copies"] > 0 || w.copied() > 0 { // the copy of a member is smaller than that of a single message
+		mostBytes = min(mostBytes, 100)
+	}
 	if x.assigned {
 		w.pull(x, c, most, mostBytes)
 	} else {

@@ -286,9 +286,10 @@ func (t *trial) stepCheckpoint() {
 	}
 }
 
-// greet says HELLO, so that messages come in runs and can be rejected.
+// greet says HELLO, so that messages come in runs and blocks, and can be rejected.
 func (t *trial) greet() {
 	t.ask(protocol.OpHello, 0, &protocol.HelloRequest{
 		MinVersion: protocol.Version, MaxVersion: protocol.NewestVersion, Features: protocol.FeatureReject | protocol.FeatureRuns,
 	})
+	t.c.version = protocol.NewestVersion
 }

@@ -343,7 +343,7 @@ func (t *trial) sendAll(list []*sentMessage) bool {
 		}
 	}
 	request := &req
-	if t.inspect(t.c).Features != 0 && t.rnd.IntN(3) > 0 { // only blocks without compression span many sectors
+	if t.c.version >= protocol.BlocksVersion && t.rnd.IntN(3) > 0 { // only blocks without compression span many sectors
 		request = packing{uncompressed: t.rnd.IntN(4) > 0}.pack(request)
 	}
 	a, ok := t.ask(protocol.OpSend, protocol.FlagCreate, request)

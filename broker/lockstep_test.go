@@ -753,7 +753,7 @@ func (d *lockstep) loadIndex() {
 		for _, slot := range sec.State.Topics.Sorted() {
 			for i := range sec.State.Topics.At(slot).Queues {
 				q := sec.Index.Queue(sec.State.Topics.At(slot).ID, i)
-				for offset := q.Begin(); offset < q.End(); offset += consumequeue.BlockEntries {
+				for offset := q.Begin(); offset < q.End(); offset += consumequeue.BlockEntries - offset%consumequeue.BlockEntries {
 					_, ok := q.Block(offset)
 					all = all && ok
 				}
