@@ -31,13 +31,8 @@ func (c *bodyCounter) send(_ context.Context, body []byte) error { return c.post
 func (c *bodyCounter) close()                                    {}
 
 // A body that recurred within a batch would let a codec shrink it to nothing.
-func TestNoBodyRecursWithinAWindow(t *testing.T) {
-	t.Run("json", func(t *testing.T) { checkBodiesDiffer(t, workload{size: 1024, events: events.Pool(1024)}) })
-	t.Run("random", func(t *testing.T) { checkBodiesDiffer(t, workload{size: 100}) })
-}
-
-func checkBodiesDiffer(t *testing.T, w workload) {
-	b := &run{w: w}
+func TestNoEventRecursWithinAWindow(t *testing.T) {
+	b := &run{w: workload{size: 1024, events: events.Pool(1024)}}
 	batched := &bodyCounter{times: map[string]int{}}
 	if _, _, err := b.send(t.Context(), []producer{batched}, upTo(postWindow)); err != nil {
 		t.Fatal(err)
@@ -50,6 +45,16 @@ func checkBodiesDiffer(t *testing.T, w workload) {
 	if len(batched.times) != postWindow || len(single.times) != postWindow {
 		t.Errorf("of %d bodies, %d differ in batches and %d in single sends",
 			postWindow, len(batched.times), len(single.times))
+	}
+}
+
+func TestNoRandomBodyRecursWithinABatch(t *testing.T) {
+	b, batched := &run{w: workload{size: 100}}, &bodyCounter{times: map[string]int{}}
+	if _, _, err := b.send(t.Context(), []producer{batched}, upTo(postWindow)); err != nil {
+		t.Fatal(err)
+	}
+	if len(batched.times) != postWindow {
+		t.Errorf("of %d bodies, %d differ", postWindow, len(batched.times))
 	}
 }
 

@@ -288,7 +288,7 @@ func (r *oursRunning) consumer(ctx context.Context, queue, way string) (consumer
 		c.Close()
 		return nil, err
 	}
-	return &oursConsumer{c, s, queue, batchOf(way, takeBatch)}, nil
+	return &oursConsumer{c, s, queue, min(batchOf(way, takeBatch), protocol.MaxPopMessages)}, nil
 }
 
 // drain runs as many pops at once as give it the peers' number of messages in flight.
