@@ -14,6 +14,7 @@ func (nd *Node) prepareScrubber() {
 	nd.Scrubber.Options = scrub.Options{
 		Dir: nd.Options.Dir, FS: nd.Options.FS, Journal: nd.Journal, Index: nd.Index, Mender: nd.Mender, Logger: nd.Logger,
 		Queues:   nd.queuesWithMessages,
+		Locate:   nd.Messages.Locate,
 		Snapshot: func(ctx context.Context) error { _, err := nd.Snapshot(ctx); return err },
 	}
 }

@@ -3,11 +3,15 @@ package scrub
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/internal/storage/quorum"
+	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/internal/system/background"
 	"github.com/leasemq/leasemq/mmaplog"
 )
@@ -37,9 +41,9 @@ func (s *Scrubber) Repair(ctx context.Context, from, to, end uint64) (next, last
 			break
 		}
 		if err = s.rewrite(bad, &repaired); err != nil && !errors.Is(err, mmaplog.ErrRemoved) && !errors.Is(err, mmaplog.ErrClosed) {
-			s.reportLasting(bad)
 			lasting = bad.Position
 			next, err = log.NextRecord(s.FS, bad.Position, end)
+			s.reportLasting(bad, next)
 		}
 	}
 	return next, lasting, err
@@ -58,9 +62,37 @@ func (s *Scrubber) rewrite(bad *mmaplog.RecordError, repaired *uint64) error {
 	return err
 }
 
-func (s *Scrubber) reportLasting(bad *mmaplog.RecordError) {
-	s.report("the log is damaged, and could not be repaired: check this machine's disk",
-		"file", bad.File, "byte", bad.Offset, "why", bad.What)
+// reportLasting reports damage that ends at the position to, with the messages that it has cost.
+func (s *Scrubber) reportLasting(bad *mmaplog.RecordError, to uint64) {
+	args := []any{"file", bad.File, "byte", bad.Offset, "why", bad.What}
+	if to > bad.Position {
+		found, _ := s.Locate(bad.Position, to) // an unreadable index has reports of its own
+		args = append(args, "messages", len(found), "offsets", offsetsText(found))
+	}
+	s.report("the log is damaged, and could not be repaired: check this machine's disk", args...)
+}
+
+// maxListedRuns limits the length of a log line. It suffices for any one block.
+const maxListedRuns = codec.MaxBlockMembers
+
+// offsetsText lists runs of consecutive messages, as in "orders 0:7-9, orders 1:4".
+func offsetsText(list []stored.Located) string {
+	var runs []string
+	for len(list) > 0 && len(runs) < maxListedRuns {
+		first, n := list[0], 1
+		for n < len(list) && list[n].MessageName == (state.MessageName{Topic: first.Topic, Queue: first.Queue, Offset: first.Offset + uint64(n)}) {
+			n++
+		}
+		run := fmt.Sprintf("%s %d:%d", first.TopicName, first.Queue, first.Offset)
+		if n > 1 {
+			run += fmt.Sprintf("-%d", list[n-1].Offset)
+		}
+		runs, list = append(runs, run), list[n:]
+	}
+	if len(list) > 0 {
+		runs = append(runs, fmt.Sprintf("and %d more", len(list)))
+	}
+	return strings.Join(runs, ", ")
 }
 
 // snapshotPastDamage takes a snapshot if a record that the next start would read has been found damaged. It does so even

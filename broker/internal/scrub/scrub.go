@@ -15,6 +15,7 @@ import (
 	"github.com/leasemq/leasemq/internal/storage/quorum"
 	"github.com/leasemq/leasemq/internal/storage/reindex"
 	"github.com/leasemq/leasemq/internal/storage/slowread"
+	"github.com/leasemq/leasemq/internal/storage/stored"
 	"github.com/leasemq/leasemq/internal/system/background"
 	"github.com/leasemq/leasemq/mmaplog"
 )
@@ -37,6 +38,8 @@ type Options struct {
 	Logger  *slog.Logger
 	// Queues returns the queues that have messages.
 	Queues func() []state.QueueName
+	// Locate is stored.Reader.Locate.
+	Locate func(from, to uint64) ([]stored.Located, error)
 	// Snapshot takes a snapshot.
 	Snapshot func(context.Context) error
 }
@@ -150,12 +153,15 @@ func (s *Scrubber) checkLog(ctx context.Context, each func(mmaplog.Record)) (ret
 			case failed == nil && isRecord:
 				from = bad.Position
 			case failed != nil && !errors.Is(failed, mmaplog.ErrRemoved):
-				if s.reportLasting(bad); !errors.Is(failed, mmaplog.ErrNoGoodCopy) {
+				if !errors.Is(failed, mmaplog.ErrNoGoodCopy) {
 					retry = failed
 				}
+				to := bad.Position
 				if s.watcher.Kick(); isRecord {
 					from, err = log.NextRecord(disk, bad.Position, end)
+					to = from
 				}
+				s.reportLasting(bad, to)
 			}
 		}
 		if err != nil && !errors.Is(err, mmaplog.ErrRemoved) {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/broker"
+	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
@@ -93,6 +94,34 @@ func TestRunningStandbyRepairsItsDamage(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRunningStandbyRepairsADamagedBlock(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		const members = 50
+		source := newSite(t)
+		r := newStandby(source)
+		var messages []*client.Message
+		for range members {
+			messages = append(messages, &client.Message{Body: []byte("job")})
+		}
+		sent, err := source.Producer(client.ProducerOptions{Create: true}).SendBatch(t.Context(), "t", messages)
+		must(t, err)
+		if got := source.stat("messages_stored_in_blocks"); got != members {
+			t.Fatalf("%d messages are in blocks", got)
+		}
+		source.send(300)
+		r.catchUp()
+		_, row := codec.MessageID(sent[members/2].ID).Birth()
+		flipBit(t, r.dir, row)
+		time.Sleep(11 * time.Minute) // the first background check
+		r.stop()
+		if found := examineStopped(t, r.dir); len(found.Faults) > 0 {
+			t.Fatalf("%+v", found.Faults)
+		}
+		promoted, _ := promote(t, r.dir)
+		wantJobs(t, promoted, members+300)
+	})
 }
 
 func TestDamageOfAStoppedStandbyIsNamedAndRepairedWhenTheSourceReturns(t *testing.T) {

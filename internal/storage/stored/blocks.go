@@ -178,7 +178,7 @@ func (r *Reader) MemberAt(position uint64) (record []byte, err error) {
 	}
 	start := position - distance
 	raw := make([]byte, codec.HeaderBytes)
-	if err := r.HeadAt(raw, start); err != nil {
+	if err := r.readFor(position, raw, start); err != nil {
 		return nil, err
 	}
 	h := codec.ParseHeader(raw)
@@ -188,7 +188,7 @@ func (r *Reader) MemberAt(position uint64) (record []byte, err error) {
 		return nil, nil
 	}
 	raw = make([]byte, length)
-	if err := r.HeadAt(raw, start); err != nil {
+	if err := r.readFor(position, raw, start); err != nil {
 		return nil, err
 	}
 	var b codec.BlockRecord

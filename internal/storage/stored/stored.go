@@ -117,10 +117,13 @@ func (r *Reader) Record(name state.MessageName, known consumequeue.Entry) (Messa
 
 // HeadAt fills dst from a position that no index vouches for, such as the one in a message id. The caller must check what
 // it gets. dst must lie within one segment and below the end of the log.
-func (r *Reader) HeadAt(dst []byte, position uint64) error {
+func (r *Reader) HeadAt(dst []byte, position uint64) error { return r.readFor(position, dst, position) }
+
+// readFor is like HeadAt for bytes of the record that has a message at origin.
+func (r *Reader) readFor(origin uint64, dst []byte, position uint64) error {
 	err := r.ReadLog(dst, position)
 	if readfault.IsFailure(err) {
-		switch failed := r.o.Journal.Log().Restore(position); {
+		switch failed := r.restoreAt(origin); {
 		case failed == nil:
 			err = r.ReadLog(dst, position)
 		case errors.Is(failed, mmaplog.ErrNoGoodCopy):
@@ -134,6 +137,18 @@ func (r *Reader) HeadAt(dst []byte, position uint64) error {
 		return &failure{ErrGone, err}
 	}
 	return r.Later(err, "position", position)
+}
+
+// restoreAt restores the record that has a message at a position. For a member of a block, only the index can tell where that
+// record begins.
+func (r *Reader) restoreAt(position uint64) error {
+	found, err := r.Locate(position, position+1)
+	if len(found) > 0 {
+		position, _ = state.RecordOf(found[0].Entry)
+	} else if err != nil {
+		return err
+	}
+	return r.o.Journal.Log().Restore(position)
 }
 
 // read calls try with the entry of a message, and then with that of each newer copy until it succeeds.
