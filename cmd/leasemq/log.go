@@ -89,7 +89,10 @@ A record is printed if it matches all filters. --topic, --queue and --offset als
 of a message's leases and acks, so together they print the history of one message. --id, --key and
 --unique-key match messages and their copies.
 
-  SIZE    bytes that the record takes on disk
+A block has a line for each of its messages, of type MESSAGE or COPY. --type BLOCK and --type
+BLOCK_COPY select only those lines.
+
+  SIZE    bytes that the record takes on disk, or a message's share of its block
   BORN    when the message was first stored
   STORED  when the record was written, by the broker's clock; this is later than BORN for a message
           that was copied forward before an old log file was deleted
@@ -310,8 +313,8 @@ early. The command changes nothing. It can run beside a broker, and then ignores
 it started.
 
 The output lists findings, then notes, then totals. A finding is real damage, and names its file,
-byte and log position. A note describes a normal trace of a kill, a power loss or a running broker,
-which the next start fixes.
+byte and log position. Lines that begin with "damaged" name the messages of damaged records. A note
+describes a normal trace of a kill, a power loss or a running broker, which the next start fixes.
 
 What to do about a finding:
 
@@ -351,6 +354,12 @@ func verifyText(w io.Writer, r *inspect.Report) {
 	}
 	if r.FindingsLeftOff > 0 {
 		fmt.Fprintf(w, "... and %s\n", counted(r.FindingsLeftOff, "more finding"))
+	}
+	for _, m := range r.Damaged {
+		fmt.Fprintf(w, "damaged topic %s queue %d offset %d, id %s\n", m.Topic, m.Queue, m.Offset, cmp.Or(m.ID, "unknown"))
+	}
+	if r.DamagedLeftOff > 0 {
+		fmt.Fprintf(w, "... and %s\n", counted(r.DamagedLeftOff, "more damaged message"))
 	}
 	for _, f := range r.Notes {
 		fmt.Fprintf(w, "note %s\n", f)
@@ -485,7 +494,7 @@ func planText(w io.Writer, p *inspect.Plan) {
 		}
 		fmt.Fprintf(w, "%s would be %s: %s of %d bytes\n", m.Segment, how, counted(m.Records, "good record"), m.Bytes)
 	}
-	fmt.Fprintf(w, "%s of %d bytes would leave the log\n", counted(p.Records, "good record"), p.Bytes)
+	fmt.Fprintf(w, "%s of %d bytes would leave the log, with %s\n", counted(p.Records, "good record"), p.Bytes, counted(p.Messages, "message"))
 	if p.Promise != 0 {
 		fmt.Fprintf(w,
 			"confirmed data may be lost: a record among them, or a snapshot beyond the cut, shows that everything "+

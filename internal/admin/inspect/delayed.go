@@ -133,6 +133,13 @@ func encodeEntry(x consumequeue.Entry) (b [consumequeue.EntryBytes]byte) {
 	return b
 }
 
+// decodeEntry reads the fields of an index entry that say where its message is.
+func decodeEntry(b []byte) consumequeue.Entry {
+	return consumequeue.Entry{
+		Position: binary.LittleEndian.Uint64(b), Size: binary.LittleEndian.Uint32(b[8:]), Flags: binary.LittleEndian.Uint32(b[12:]),
+	}
+}
+
 // checkRecall checks and applies a RECALL record.
 func (t *tally) checkRecall(h *codec.Header, r *codec.Recall) {
 	if t.complete {

@@ -28,6 +28,8 @@ type Plan struct {
 	Moves   []Move `json:"moves"`
 	Records int    `json:"records"` // number of valid records that leave the log
 	Bytes   int64  `json:"bytes"`
+	// Messages is the number of new messages in those records. A block has several.
+	Messages int `json:"messages"`
 	// Promise is the highest position below which the log was durable, according to a record that leaves the log or a
 	// snapshot beyond At. It is 0 if none of them shows that anything beyond At was durable.
 	Promise uint64 `json:"promise"`
@@ -321,6 +323,7 @@ func (p *Plan) listMoves(r *mmaplog.Reader) error {
 	}
 	return r.ScanBehind(p.At, func(rec mmaplog.Record) error {
 		p.Records++
+		p.Messages += newMessagesIn(&rec)
 		p.Bytes += int64(rec.Header.Length)
 		if rec.Header.Synced > p.At {
 			p.Promise = max(p.Promise, rec.Header.Synced)
@@ -334,6 +337,20 @@ func (p *Plan) listMoves(r *mmaplog.Reader) error {
 		}
 		return nil
 	})
+}
+
+// newMessagesIn returns how many messages a record stores for the first time.
+func newMessagesIn(r *mmaplog.Record) int {
+	switch r.Header.Type {
+	case codec.TypeMessage, codec.TypeBlock:
+		messages, _ := codec.ExpandedSize(r.Payload)
+		return messages
+	case codec.TypeDelayed:
+		if p := codec.ParseDelayedPlace(r.Assigned); !p.IsCopy() {
+			return 1
+		}
+	}
+	return 0
 }
 
 // Repair carries out a plan. It either rewrites damaged headers, or cuts the log and then sets aside the snapshots

@@ -40,6 +40,10 @@ type Report struct {
 	FindingsLeftOff int       `json:"findings_left_off,omitempty"`
 	NotesLeftOff    int       `json:"notes_left_off,omitempty"`
 
+	// Damaged names the messages of the damaged records in Findings, as far as the queue index and the snapshots know them.
+	Damaged        []DamagedMessage `json:"damaged,omitempty"`
+	DamagedLeftOff int              `json:"damaged_left_off,omitempty"`
+
 	Segments      int              `json:"segments"`
 	SegmentBytes  int64            `json:"segment_bytes"`
 	First         uint64           `json:"first"` // position of the first record, or 0 if there is no segment

@@ -29,6 +29,7 @@ type tally struct {
 	topics   map[uint32]*topicTally
 	deleted  map[uint32]struct{} // ids of the topics that the log has deleted
 	logStart uint64
+	newestID codec.MessageID // of the last new message
 
 	epoch            uint32
 	grantNumber      uint32 // number of the newest grant in the epoch
@@ -148,10 +149,14 @@ func (t *tally) queue(topic uint32, queue uint16) *queueTally {
 
 // nameOf returns the name of a queue for use in findings.
 func (t *tally) nameOf(topic uint32, queue uint16) string {
+	return fmt.Sprintf("topic %s queue %d", t.topicName(topic), queue)
+}
+
+func (t *tally) topicName(topic uint32) string {
 	if x := t.topics[topic]; x != nil && x.name != "" {
-		return fmt.Sprintf("topic %s queue %d", x.name, queue)
+		return x.name
 	}
-	return fmt.Sprintf("topic #%d queue %d", topic, queue)
+	return fmt.Sprintf("#%d", topic)
 }
 
 // namesRecord reports whether a broker can have given id to the record with the header h.
@@ -182,6 +187,7 @@ func (t *tally) checkMessage(r *mmaplog.Record) {
 // must have. last is as for namesPosition.
 func (t *tally) addMessage(h *codec.Header, p *codec.MessagePlace, entry consumequeue.Entry, last uint64) {
 	kind := TypeName(h.Type)
+	t.newestID = p.ID
 	if !namesPosition(p.ID, h.Epoch, entry.Position, last) {
 		t.find(h, "a %s record carries the id %s, which belongs to another record: two records for one message", kind, p.ID)
 	}

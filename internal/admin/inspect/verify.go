@@ -68,9 +68,9 @@ func verify(ctx context.Context, disk mmaplog.FS, dir string, index bool) (*Repo
 	}
 	defer r.Close()
 	v := &verifier{ctx: ctx, disk: disk, dir: dir, r: r, report: newReport(dir), seen: map[Finding]struct{}{}}
-	steps := []func() error{v.listSegments, v.readSnapshots, v.listIndex, v.scanLog, v.checkSegments, v.recheckSnapshots, v.checkIndex, v.checkReceiptKey, v.finish}
+	steps := []func() error{v.listSegments, v.readSnapshots, v.listIndex, v.scanLog, v.checkSegments, v.recheckSnapshots, v.checkIndex, v.nameDamaged, v.checkReceiptKey, v.finish}
 	if !index {
-		steps = []func() error{v.listSegments, v.readSnapshots, v.scanLog, v.checkSegments, v.recheckSnapshots, v.checkReceiptKey, v.finish}
+		steps = []func() error{v.listSegments, v.readSnapshots, v.scanLog, v.checkSegments, v.recheckSnapshots, v.nameDamaged, v.checkReceiptKey, v.finish}
 	}
 	for _, step := range steps {
 		if err := step(); err != nil {
@@ -96,9 +96,12 @@ type verifier struct {
 	files     []indexFile
 	tally     *tally
 	tail      mmaplog.Tail
+	damage    []damagedRange
 
 	noIndex bool // the directory of the queue index does not exist
 }
+
+func (v *verifier) snapshotDir() string { return filepath.Join(v.dir, snapshotDirName) }
 
 func (v *verifier) belongsToCluster() bool {
 	return errors.Is(quorum.RefuseMember(v.disk, v.dir), quorum.ErrMember)
@@ -175,7 +178,7 @@ func (v *verifier) reportDamage(f Finding) {
 // readSnapshots reads all snapshots. If a running broker removes one in the meantime, a newer one has replaced it, so
 // the directory is listed again.
 func (v *verifier) readSnapshots() error {
-	store := snapshot.NewStore(v.disk, filepath.Join(v.dir, snapshotDirName))
+	store := snapshot.NewStore(v.disk, v.snapshotDir())
 	done := map[uint64]bool{}
 	for again := true; again; {
 		again = false
@@ -204,9 +207,9 @@ func (v *verifier) readSnapshots() error {
 	if first := v.r.First(); first > firstPosition && len(v.good) == 0 && len(v.unmatched) == 0 {
 		v.report.find(Finding{What: fmt.Sprintf("the log begins at position %d, and no usable snapshot covers the "+
 			"deleted part: the state cannot be recovered", first),
-			File: filepath.Join(v.dir, snapshotDirName)})
+			File: v.snapshotDir()})
 	}
-	return v.otherFiles(filepath.Join(v.dir, snapshotDirName), func(name string) bool {
+	return v.otherFiles(v.snapshotDir(), func(name string) bool {
 		digits, ok := strings.CutSuffix(name, ".snap")
 		return ok && len(digits) == 20
 	}, func(name string) bool { return strings.Contains(name, ".snap"+asideMark) })
@@ -297,6 +300,9 @@ func (v *verifier) scanLog() error {
 			return nil
 		}
 		v.reportDamage(damageFinding(tail.Damage, &tail))
+		if err := v.noteDamage(tail.Damage.Position); err != nil {
+			return err
+		}
 		if len(pending) == 0 {
 			return nil
 		}
