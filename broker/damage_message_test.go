@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -200,16 +201,24 @@ func (x *readCase) deliveryOutcome(bodies []string, c *conn) string {
 }
 
 // readerAnswers returns what a reader answers during a fault, and what it answers after the disk works again and the
-// background repairs have ended.
-func readerAnswers(t *testing.T, reader, fault int) string {
+// background repairs have ended. If inBlock is set, the three jobs are the members of one block.
+func readerAnswers(t *testing.T, reader, fault int, inBlock bool) string {
 	r, disk := newSickRig(t, nil)
 	x, c := &readCase{mendRig: &mendRig{rig: r}, sick: disk}, r.dial()
 	c.createTopic("jobs", 1)
-	sent := c.send("jobs", codec.Message{OrderKey: "order", Body: []byte("first")}, codec.Message{
+	jobs := []codec.Message{{OrderKey: "order", Body: []byte("first")}, {
 		Tag: "charge", Key: "key", OrderKey: "order", UniqueKey: "unique", Body: []byte(secondJob),
 		Properties: []codec.Property{{Name: codec.PropertyStartWithin, Value: "86400000"}},
-	}, codec.Message{Body: []byte("third")})
-	x.id, x.position = sent[1].MessageID, uint64(positionOf(sent[1]))
+	}, {Body: []byte("third")}}
+	if inBlock {
+		jobs[1].UniqueKey = ""
+		second := r.sendBlocks("jobs", packing{uncompressed: true}, jobs...)[1]
+		r.wantInBlocks(len(jobs), 0)
+		x.id, x.position = second.MessageID, uint64(positionOf(second))-uint64(codec.MemberRowAt(1))
+	} else {
+		second := c.send("jobs", jobs...)[1]
+		x.id, x.position = second.MessageID, uint64(positionOf(second))
+	}
 	r.fill(c, "old", 4) // The histories of the jobs lie in another segment than the jobs.
 	if prepare := messageReaders[reader].prepare; prepare != nil {
 		prepare(x, c)
@@ -256,14 +265,14 @@ func TestEachReaderAnswersEachFaultAsRecorded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for reader := range messageReaders {
-		t.Run(messageReaders[reader].name, func(t *testing.T) {
+	check := func(name string, reader int, inBlock bool) {
+		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			var got strings.Builder
-			fmt.Fprintf(&got, "%s\n", messageReaders[reader].name)
+			fmt.Fprintf(&got, "%s\n", name)
 			for fault := range readFaults {
 				t.Run(readFaults[fault].name, func(t *testing.T) {
-					fmt.Fprintf(&got, "  %-28s%s\n", readFaults[fault].name, readerAnswers(t, reader, fault))
+					fmt.Fprintf(&got, "  %-28s%s\n", readFaults[fault].name, readerAnswers(t, reader, fault, inBlock))
 				})
 			}
 			if !strings.Contains(string(recorded), got.String()) {
@@ -271,7 +280,16 @@ func TestEachReaderAnswersEachFaultAsRecorded(t *testing.T) {
 			}
 		})
 	}
+	for reader, x := range messageReaders {
+		check(x.name, reader, false)
+		if slices.Contains(readersOfMembers, x.name) {
+			check(x.name+" in a block", reader, true)
+		}
+	}
 }
+
+// readersOfMembers has one reader for each way in which a block is read.
+var readersOfMembers = []string{"pop", "pull", "peek", "find by id", "list of dead letters", "dead letters with bodies", "retention"}
 
 func TestADamagedRecordExpiresNoYoungerMessages(t *testing.T) {
 	for name, inject := range map[string]func(*readCase){

@@ -5,6 +5,7 @@ import (
 	"compress/gzip"
 	"errors"
 	"flag"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -53,6 +54,7 @@ func TestMixedDirectory(t *testing.T) {
 		r.writeUniqueRules(prefix + "tagged")
 		r.writeWorker(prefix + "worker")
 		r.writeTaskGroups(prefix + "tasks")
+		r.writeBlocks(prefix + "blocks")
 		r.writeInterruptions(prefix + "interrupted")
 		r.writeReaders(prefix)
 		r.writeShards()
@@ -73,7 +75,7 @@ func TestMixedDirectory(t *testing.T) {
 	wantAllOfVersion14(t, dir)
 	wantAllOfVersion15(t, dir)
 	wantAllRecordsOf(t, dir, 16)
-	wantRows(t, dir, codec.RowWorker, codec.RowTaskGroups, codec.RowKeyTag)
+	wantRows(t, dir, codec.RowWorker, codec.RowTaskGroups, codec.RowKeyTag, codec.RowMemberCopy)
 	wantChangedRecordsOfVersion10(t, dir)
 	wantRowsOfVersion9(t, dir)
 	if *newArchive != "" {
@@ -167,4 +169,17 @@ func (r *rig) writeEarlierSite(addr string) {
 	request := protocol.CompareSitesRequest{Earlier: []protocol.SiteAddress{{Addr: addr}}}
 	request.Proof = r.e.node.SiteProver().OfComparison(request)
 	r.dial().ok(protocol.OpCompareSites, 0, &request, new(protocol.CompareSitesAnswer))
+}
+
+// writeBlocks leaves unfinished jobs with keys in blocks. Some are grouped by queue, and one has breaks.
+func (r *rig) writeBlocks(name string) {
+	c := r.dial()
+	c.createTopic(name, 2)
+	messages := compressibleMessages(name, 6, 100)
+	for i := range messages {
+		messages[i].Tag, messages[i].Key, messages[i].OrderKey = "tag", fmt.Sprint("key", i), fmt.Sprint("order", i)
+	}
+	r.sendBlocks(name, packing{queues: 2}, messages...)
+	r.sendBlocks(name, packing{uncompressed: true}, messages...)
+	c.failOnce(c.limited(name, protocol.GroupRules{MaxFailures: 1}), name, "no")
 }

@@ -283,6 +283,9 @@ func wantAllRecordsOf(t *testing.T, dir string, version uint32) {
 	found[codec.TypeResult] = found[codec.TypeResult] || found[codec.TypeTimedResult] // its successor
 	found[codec.TypeStatedRules] = found[codec.TypeStatedRules] || found[codec.TypeSources]
 	for kind := range codec.Type(256) {
+		if kind.IsBlock() && version == codec.BlocksFormat && !found[kind] {
+			t.Errorf("the directory has no record of type %d", kind)
+		}
 		if empty := codec.NewStateRecord(kind); empty != nil && !found[kind] && kind != codec.TypeFormat && // of clusters
 			recordVersion(t, mmaplog.Record{Header: codec.Header{Type: kind}, Payload: empty.Append(nil)}) == version {
 			t.Errorf("the directory has no record of type %d (%T)", kind, empty)
