@@ -224,18 +224,25 @@ func TestWrongIndexEntryOfAMemberLosesNothing(t *testing.T) {
 
 func TestCopiedMembersSurviveTheRebuildingOfTheIndex(t *testing.T) {
 	t.Parallel()
-	x := newThreeBlocks(t, func(c *conn) {
-		s := c.limited("g", protocol.GroupRules{MaxFailures: 1})
-		for range blockedJobs {
-			c.failOnce(s, "jobs", "no")
-		}
-	})
-	x.rig.fillAndRetire(4)
-	found, err := x.e.node.Messages.Locate(x.e.Log().Appended()/sickSegmentBytes*sickSegmentBytes, x.e.Log().Appended())
-	if found = slices.DeleteFunc(found, func(m stored.Located) bool { return !state.IsMember(m.Entry.Flags) }); len(found) == 0 {
-		t.Fatalf("the last segment has no copies in blocks: %v", err)
+	x, _ := newSickRig(t, nil)
+	c := x.greeted()
+	c.createTopic("jobs", 1)
+	x.sendBlocks("jobs", packing{members: membersPerBlock}, numberedJobs(0, blockedJobs)...)
+	s := c.limited("g", protocol.GroupRules{MaxFailures: 1})
+	for range blockedJobs {
+		c.failOnce(s, "jobs", "no")
 	}
-	x.down()
+	x.fillAndRetire(4)
+	members := 0
+	for base := x.e.Log().First(); base < x.e.Log().Appended(); base += sickSegmentBytes {
+		found, _ := x.e.node.Messages.Locate(base, x.e.Log().SegmentEnd(base))
+		members += len(slices.DeleteFunc(found, func(m stored.Located) bool { return !state.IsMember(m.Entry.Flags) }))
+	}
+	if members != blockedJobs {
+		t.Fatalf("%d copies are in blocks", members)
+	}
+	x.take()
+	x.e.Abort()
 	if err := os.RemoveAll(filepath.Join(x.o.Dir, "queues")); err != nil {
 		t.Fatal(err)
 	}
