@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/bench"
+	"github.com/leasemq/leasemq/client"
 )
 
 // TestALogIsLookedIntoCheckedAndRepaired follows the steps in docs/storage.md for a broker that does not start.
@@ -16,7 +17,9 @@ func TestALogIsLookedIntoCheckedAndRepaired(t *testing.T) {
 	// Given a running broker with some messages, two of which were popped,
 	b := startBroker(t, t.TempDir(), "")
 	at(t, b, "", "topic", "create", "lines", "--queues", "1")
-	at(t, b, "a\nb\nc\nd\ne\n", "send", "--topic", "lines")
+	for _, lines := range []string{"a\n", "b\n", "c\n", "d\ne\n"} { // the third message has a record of its own
+		at(t, b, lines, "send", "--topic", "lines")
+	}
 	at(t, b, "", "pop", "--topic", "lines", "--group", "readers", "--max", "2")
 	log := func(code int, args ...string) result {
 		t.Helper()
@@ -64,7 +67,7 @@ func TestALogIsLookedIntoCheckedAndRepaired(t *testing.T) {
 	}
 	// a repair says first what it would do,
 	plan := log(exitError, "repair")
-	for _, words := range []string{fmt.Sprintf("would be cut at position %d", position), "would be copied aside", "confirmed data may be lost", "would then start by replaying the log from position 64"} {
+	for _, words := range []string{fmt.Sprintf("would be cut at position %d", position), "would be copied aside", "with 2 messages", "confirmed data may be lost", "would then start by replaying the log from position 64"} {
 		if !strings.Contains(plan.stdout, words) {
 			t.Errorf("%q is not in\n%s", words, plan.stdout)
 		}
@@ -102,6 +105,27 @@ func damage(t *testing.T, path string, offset int64) {
 	if _, err := f.WriteAt(c[:], offset); err != nil {
 		t.Fatal(err)
 	}
+}
+
+func TestLogVerifyNamesTheJobsOfADamagedBlock(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		at(t, b, "", "topic", "create", "t", "--queues", "1")
+		at(t, b, "before\n", "send", "--topic", "t")
+		block := []*client.Message{{Body: []byte("first")}, {Body: []byte("second")}}
+		sent, err := dial(t, b).Producer(client.ProducerOptions{}).SendBatch(t.Context(), "t", block)
+		if err != nil {
+			t.Fatal(err)
+		}
+		at(t, b, "after\n", "send", "--topic", "t")
+		b.damageText("second")
+		var stdout, stderr strings.Builder
+		code := run(t.Context(), t, []string{"log", "verify", "--data", b.Dir}, nil, &stdout, &stderr)
+		want := fmt.Sprintf("damaged topic t queue 0 offset 1, id %s\ndamaged topic t queue 0 offset 2, id %s\n", sent[0].ID, sent[1].ID)
+		if code != exitError || !strings.Contains(stdout.String(), want) || strings.Count(stdout.String(), "damaged topic") != len(block) {
+			t.Errorf("exit code %d, output:\n%s%s", code, &stdout, &stderr)
+		}
+	})
 }
 
 func TestLogCommandLines(t *testing.T) {

@@ -69,7 +69,9 @@ func TestPeekPrintsTheMessagesAroundADamagedOne(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		b := newBroker(t)
 		at(t, b, "", "topic", "create", "t", "--queues", "1")
-		at(t, b, "first\nsecond\nthird\n", "send", "--topic", "t", "--file", "-")
+		for _, line := range []string{"first\n", "second\n", "third\n"} { // each in a record of its own
+			at(t, b, line, "send", "--topic", "t", "--file", "-")
+		}
 		b.damageText("second")
 		var stdout, stderr strings.Builder
 		code := run(t.Context(), t, []string{"peek", "--topic", "t", "--addr", b.Addr}, nil, &stdout, &stderr)
