@@ -57,6 +57,7 @@ func roundsTable(w io.Writer, r *drill.RoundsReport) {
 	t.row("log",
 		"at most %d MiB, %d MiB at the end, limit %d MiB\t%s", r.LogBytesMax>>20, r.LogBytes[len(r.LogBytes)-1]>>20, r.LogBytesLimit>>20, mark)
 	t.row("snapshots, segments removed, copies", "%d, %d, %d", r.Snapshots, r.SegmentsRemoved, r.CopiedForward)
+	t.row("messages stored, delivered in blocks", "%d, %d", r.Blocks.Stored, r.Blocks.Delivered)
 }
 
 func groupRows(t table, group string, v *drill.Verdict, again *drill.RegrantVerdict, ends *drill.EndingVerdict) {

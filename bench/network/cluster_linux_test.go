@@ -68,7 +68,7 @@ func TestClusterFaults(t *testing.T) {
 	o := drill.RoundsOptions{Program: c.program, Seed: seed, Producers: 2, Consumers: 2, Say: func(s string) { t.Log(s) }}
 	r, err := drill.RunFaultLoad(t.Context(), o, strings.Join(c.addrs(clientPort), ","), c.children, c.disturb)
 	c.try(err)
-	text, err := json.Marshal([]any{r.Workers, r.Keepers, r.Jobs})
+	text, err := json.Marshal([]any{r.Workers, r.Keepers, r.Jobs, r.Blocks})
 	c.try(err)
 	t.Logf("%s", text)
 	r.SessionsLost, r.LogBytesMax = 0, 0 // both depend on the speed of the machine

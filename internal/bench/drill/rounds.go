@@ -92,6 +92,8 @@ type RoundsReport struct {
 	Unreadable      uint64  `json:"messages_unreadable"`
 	Misfits         uint64  `json:"records_misfit"`
 	Seconds         float64 `json:"seconds"`
+
+	Blocks BlockUse `json:"blocks"`
 }
 
 // Broken reports whether the broker has violated a guarantee.
@@ -302,7 +304,10 @@ func (r *rounds) runClients(ctx context.Context) (err error) {
 		}
 	}
 	r.sum()
-	return nil
+	if r.report.Broken() {
+		return nil // the violation matters more
+	}
+	return r.report.Blocks.Check()
 }
 
 // killRounds lets traffic run and then kills the broker, o.Rounds times.
@@ -470,6 +475,7 @@ func (r *rounds) addMetrics(ctx context.Context) {
 	r.report.Dropped += metrics["messages_dropped"]
 	r.report.Unreadable += metrics["messages_unreadable"]
 	r.report.Misfits += metrics["records_misfit"]
+	r.report.Blocks.Add(metrics)
 	bytes, err := dirBytes(filepath.Join(r.broker.Dir, "log"))
 	if err != nil {
 		r.fail(err)

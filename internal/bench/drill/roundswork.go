@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strconv"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -21,6 +22,9 @@ const (
 	sendsPerS     = 5000
 	mostSend      = 64
 	mostSendBytes = 512
+	// One in this many batches is compressed and has keys, so its blocks are grouped by queue or span several queues. The
+	// others fill the log faster.
+	keyedOneOf = 4
 
 	workPop   = 64
 	workLease = 2 * time.Second
@@ -42,7 +46,7 @@ const (
 
 // produce sends batches at a limited rate, and records their outcomes in the ledgers.
 func (r *rounds) produce(ctx context.Context, c *client.Client, random *rand.Rand) {
-	p := c.Producer(client.ProducerOptions{Compression: client.CompressNone})
+	plain, compressing := c.Producer(client.ProducerOptions{Compression: client.CompressNone}), c.Producer(client.ProducerOptions{})
 	var results []client.SendResult
 	due := time.Now()
 	for r.sending.Err() == nil {
@@ -51,6 +55,13 @@ func (r *rounds) produce(ctx context.Context, c *client.Client, random *rand.Ran
 		for i := range messages {
 			size := crashBodyBytes + random.IntN(mostSendBytes-crashBodyBytes)
 			messages[i] = &client.Message{Body: appendCrashBody(nil, size, first+uint64(i), r.now())}
+		}
+		p := plain
+		if random.IntN(keyedOneOf) == 0 {
+			p = compressing
+			for _, m := range messages {
+				m.Key = strconv.Itoa(random.IntN(mostSend))
+			}
 		}
 		called := r.now()
 		// Use ctx instead of r.sending, so that the last batch still gets its answer.
