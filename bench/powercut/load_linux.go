@@ -23,6 +23,9 @@ const (
 	// maxSkip is the most requests that a disk serves between an event and the cut that is aimed at it. A roll-over, a
 	// snapshot or a deletion takes fewer.
 	maxSkip = 40
+	// minAcksWithBlocks is the number of acks from which a series must have stored and delivered blocks. Few early cuts may
+	// leave no time for that.
+	minAcksWithBlocks = 1000
 	// storeFailed is the exit code of a broker whose disk has failed.
 	storeFailed = 3
 )
@@ -31,6 +34,7 @@ const (
 type load struct {
 	*series
 	ledger        drill.Ledger
+	blocks        blockSamples
 	traffic       *traffic
 	target        int // the disk and broker at which this round aims
 	startRequests int // how many requests the last complete start has made
@@ -101,7 +105,10 @@ func (s *series) runLoad(ctx context.Context, fileSystem string, nodes int) (sum
 	if v.Broken() {
 		return "", fmt.Errorf("%s, %d damaged, %d delivered twice under one token", summary, v.Damaged, v.TwiceGranted)
 	}
-	return summary, nil
+	if v.Acked < minAcksWithBlocks {
+		return summary, nil
+	}
+	return summary + "; with blocks", l.blocks.use.Check()
 }
 
 func (l *load) setUp(ctx context.Context, fileSystem string, nodes int) error {
@@ -140,7 +147,7 @@ func (l *load) finish(ctx context.Context) error {
 	if err := l.boot(ctx); err != nil {
 		return err
 	}
-	if err := drain(ctx, l.addr(), &l.ledger); err != nil {
+	if err := drain(ctx, l.addr(), &l.ledger, &l.blocks); err != nil {
 		return fmt.Errorf("cannot drain the group: %w", err)
 	}
 	if err := cmp.Or(l.shutDown(ctx), l.checkNodeLogs(), l.verify(ctx)); err != nil || len(l.nodes) == 1 {
@@ -161,7 +168,7 @@ func (l *load) serve(ctx context.Context, consume bool) (err error) {
 		if err := l.boot(ctx); err != nil {
 			return err
 		}
-		l.traffic = startTraffic(ctx, l.addr(), &l.ledger, l.random.Uint64(), consume)
+		l.traffic = startTraffic(ctx, l.addr(), &l.ledger, &l.blocks, l.random.Uint64(), consume)
 		return await(ctx, "the first confirmed send", l.traffic.confirmed, l.nodes...)
 	})
 	return err
@@ -242,7 +249,7 @@ func (l *load) reachRecovery(ctx context.Context) error {
 	if err = cmp.Or(err, l.startNodes()); err != nil {
 		return err
 	}
-	l.traffic = startTraffic(ctx, l.addr(), &l.ledger, l.random.Uint64(), true)
+	l.traffic = startTraffic(ctx, l.addr(), &l.ledger, &l.blocks, l.random.Uint64(), true)
 	return await(ctx, "a write", held, l.nodes...)
 }
 
@@ -273,7 +280,7 @@ func (l *load) reachFailedDisk(ctx context.Context) error {
 	}
 	if idle { // the file system notices the failure before the broker does, and shuts down
 		isWritable(l.path(l.target))
-		l.traffic = startTraffic(ctx, l.addr(), &l.ledger, l.random.Uint64(), true)
+		l.traffic = startTraffic(ctx, l.addr(), &l.ledger, &l.blocks, l.random.Uint64(), true)
 	}
 	if err := await(ctx, "the exit of the broker on the failed disk", node.done); err != nil {
 		return err

@@ -13,13 +13,14 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/bench/powercut/internal/disk"
+	"github.com/leasemq/leasemq/codec"
 )
 
 const (
 	// sectorJobs is the number of jobs in the scenario sectors. They fill a few segments.
 	sectorJobs = 6000
-	// maxLostBytes is the size of one block and of the two records that cross its edges.
-	maxLostBytes = 4096 + 2*1500
+	// maxLostBytes is the size of one block of the disk and of the two records that cross its edges.
+	maxLostBytes = 4096 + 2*codec.MaxBlockRecordBytes
 )
 
 // runSectors makes a sector unreadable under a job, first in a cluster and then on a single broker.

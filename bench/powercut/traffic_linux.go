@@ -14,6 +14,7 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/bench/drill"
+	"github.com/leasemq/leasemq/internal/bench/rig"
 )
 
 const (
@@ -29,6 +30,8 @@ const (
 
 	smallBodyBytes = 400
 	largeBodyBytes = 20_000
+	// Spans of this many messages alternately have random bodies and bodies that shrink to half.
+	compressibleSpan = 256
 	// busySends is enough for the index files to be mapped, and for a snapshot to rely on them afterwards.
 	busySends = 3500
 )
@@ -37,6 +40,7 @@ const (
 // errors, because the ledger allows either outcome for a request that was not confirmed.
 type traffic struct {
 	ledger       *drill.Ledger
+	blocks       *blockSamples
 	maxBodyBytes atomic.Int64
 	sends        atomic.Int64  // the confirmed sends
 	busy         chan struct{} // closed when sends reaches busySends
@@ -46,10 +50,29 @@ type traffic struct {
 	running      sync.WaitGroup
 }
 
+// blockSamples finds out whether the brokers of a series use blocks. A cut resets their counters, so the clients read them
+// while they work.
+type blockSamples struct {
+	mu  sync.Mutex
+	use drill.BlockUse
+}
+
+// take reads the counters, unless they have already shown that blocks were stored and delivered whole.
+func (b *blockSamples) take(ctx context.Context, c *client.Client) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if min(b.use.Stored, b.use.Delivered) > 0 {
+		return
+	}
+	if metrics, err := rig.FetchMetrics(ctx, c); err == nil {
+		b.use.Add(metrics)
+	}
+}
+
 // startTraffic starts the producers and, if consume is set, a consumer. The caller must call stop.
-func startTraffic(ctx context.Context, addr string, ledger *drill.Ledger, seed uint64, consume bool) *traffic {
+func startTraffic(ctx context.Context, addr string, ledger *drill.Ledger, blocks *blockSamples, seed uint64, consume bool) *traffic {
 	// Small messages fill the index quickly. Large ones fill a segment before the next one has been created.
-	t := &traffic{ledger: ledger, confirmed: make(chan struct{}), busy: make(chan struct{})}
+	t := &traffic{ledger: ledger, blocks: blocks, confirmed: make(chan struct{}), busy: make(chan struct{})}
 	t.maxBodyBytes.Store([]int64{smallBodyBytes, smallBodyBytes, largeBodyBytes}[seed%3])
 	t.confirm = sync.OnceFunc(func() { close(t.confirmed) })
 	ctx, t.cancel = context.WithCancel(ctx)
@@ -60,7 +83,7 @@ func startTraffic(ctx context.Context, addr string, ledger *drill.Ledger, seed u
 		}
 		context.AfterFunc(ctx, func() { c.Close() })
 		for i := range uint64(producers) {
-			t.running.Go(func() { t.produce(ctx, c.Producer(client.ProducerOptions{}), rand.New(rand.NewPCG(seed, i))) })
+			t.running.Go(func() { t.produce(ctx, c, rand.New(rand.NewPCG(seed, i))) })
 		}
 		for consume && ctx.Err() == nil {
 			_ = consumeUntil(ctx, c, ledger, func(*client.Batch) bool { return false })
@@ -85,11 +108,15 @@ func body(number uint64, size int) []byte {
 	random := rand.New(rand.NewPCG(number, uint64(size)))
 	for len(b) < size {
 		b = binary.LittleEndian.AppendUint64(b, random.Uint64())
+		if number/compressibleSpan%2 == 1 && len(b) >= size/2 {
+			b = append(b, b...)
+		}
 	}
 	return b[:size]
 }
 
-func (t *traffic) produce(ctx context.Context, p *client.Producer, random *rand.Rand) {
+func (t *traffic) produce(ctx context.Context, c *client.Client, random *rand.Rand) {
+	p := c.Producer(client.ProducerOptions{})
 	for ctx.Err() == nil {
 		messages := make([]*client.Message, 1+random.IntN(maxBatch))
 		first := t.ledger.Reserve(len(messages))
@@ -111,6 +138,8 @@ func (t *traffic) produce(ctx context.Context, p *client.Producer, random *rand.
 		}
 		if err != nil {
 			time.Sleep(10 * time.Millisecond)
+		} else {
+			t.blocks.take(ctx, c)
 		}
 	}
 }
@@ -155,7 +184,7 @@ func ack(ctx context.Context, session *client.Session, ledger *drill.Ledger, del
 }
 
 // drain consumes until no message is delayed, ready, leased or retrying.
-func drain(ctx context.Context, addr string, ledger *drill.Ledger) error {
+func drain(ctx context.Context, addr string, ledger *drill.Ledger, blocks *blockSamples) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	c, err := dial(ctx, addr)
@@ -172,5 +201,6 @@ func drain(ctx context.Context, addr string, ledger *drill.Ledger) error {
 			return err
 		}
 	}
+	blocks.take(ctx, c)
 	return nil
 }
