@@ -25,6 +25,9 @@ import (
 // Unlimited is more bytes than any disk has.
 const Unlimited = math.MaxInt64 / 4
 
+// IndexEntryBytes is the space that a message takes in the queue index, with its checksum.
+const IndexEntryBytes = 36
+
 // Disk is the input of every decision. All sizes are in bytes.
 type Disk struct {
 	Segment int64 // the size of a segment
@@ -47,6 +50,7 @@ type Disk struct {
 	Drops     int64 // the records that would drop all dead letters
 	Snapshots int64 // the two snapshots that must precede a deletion, and the index files that they flush
 	Delayed   int64 // what the delayed messages will write, beyond their part of Snapshots
+	Index     int64 // the index entries of blocks that Free does not take into account yet
 	Floor     int64 // see Terms
 }
 
@@ -107,7 +111,7 @@ func (d *Disk) spare(class journal.DiskClass, bytes int64) (int64, Limit) {
 		return Unlimited, None
 	case class == journal.ForMessages:
 		// The spare segment counts as free, so that holding it does not lower the disk's capacity.
-		if left := d.Free + d.spareSegment() - d.Margin; left <= d.spaceFor(class) {
+		if left := d.Free - d.Index + d.spareSegment() - d.Margin; left <= d.spaceFor(class) {
 			return left, Watermark
 		}
 		return d.spaceFor(class), Space
@@ -139,7 +143,7 @@ func (d *Disk) spaceFor(class journal.DiskClass) int64 {
 	if class == journal.ForState {
 		return d.Free + d.Reserved - d.kept(class)
 	}
-	space := d.Free + d.Reserved - d.baseReserve() - d.Segment - d.Delayed
+	space := d.Free + d.Reserved - d.baseReserve() - d.Segment - d.Delayed - d.Index
 	if d.Full || d.Free < minFreeBytes { // the log is about to take the spare segment, or consumers will need it
 		space -= d.Segment
 	}

@@ -76,11 +76,15 @@ func (r *Retention) consultBudget(s *survey) {
 		return
 	}
 	var disk budget.Disk
+	var indexBytes int64
 	log := budget.Log{First: s.first, VacatedAt: r.vacatedAt.Load(), Short: c.RefusesSends, MaxCopies: c.MaxCopies}
 	r.Hold(func(tx *journal.Tx) {
 		disk, log.Uncopied, log.Written = r.Budget.Disk(), uncopiedMessages(tx), r.log.Appended()-r.appendedBytes
+		indexBytes = int64(tx.State.Topics.Messages()) * budget.IndexEntryBytes
 	})
 	c.LackBytes, log.NeedsRoom = r.headroom.Lack(&disk, r.Budget.PeersSpare(), r.Clock.Mono())
+	// A deletion also frees the index of its messages, which for blocks can be several times as large as their log.
+	c.LackBytes -= int64(float64(c.LackBytes) * float64(indexBytes) / float64(indexBytes+disk.LogUsed+1))
 	log.NeedsRoom = log.NeedsRoom && r.Policy.DeletesEarly()
 	log.OldestBytes = s.spaceForCopies
 	log.HistoryBytes = func() int64 { return r.historyBytes(segment{s.first, r.log.Appended()}, codec.MaxAttempts) }

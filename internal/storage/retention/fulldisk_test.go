@@ -109,9 +109,11 @@ func (r *rig) checkpoint(n int, sizes ...int) {
 // It then deletes that topic, without calling Vacate.
 func (r *rig) fillDisk(segments int, freeBytes int64) {
 	log := r.Journal.Log()
-	r.CreateTopic(topic+1, "other")
+	var other uint32
+	r.Hold(func(tx *journal.Tx) { other = tx.State.Topics.NextID() })
+	r.CreateTopic(other, "other")
 	for log.Stats().Segments < segments {
-		r.Send(topic+1, int(log.Recovery().SegmentBytes/10/bodyBytes), bodyBytes)
+		r.Send(other, int(log.Recovery().SegmentBytes/10/bodyBytes), bodyBytes)
 	}
 	r.diskFull.Store(true)
 	testwait.Until(r.t, "the disk is full", func() bool {
@@ -119,11 +121,11 @@ func (r *rig) fillDisk(segments int, freeBytes int64) {
 		if log.DiskFree() <= freeBytes {
 			return full
 		}
-		r.Send(topic+1, 10, bodyBytes)
+		r.Send(other, 10, bodyBytes)
 		return false
 	})
 	r.Write(func(tx *journal.Tx) {
-		tx.Append(&codec.Topic{Op: codec.OpDelete, ID: topic + 1, Name: []byte("other")})
+		tx.Append(&codec.Topic{Op: codec.OpDelete, ID: other, Name: []byte("other")})
 	})
 	r.Snapshot()
 	r.Snapshot()

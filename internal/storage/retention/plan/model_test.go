@@ -12,6 +12,7 @@ const (
 	mib          = 1 << 20
 	segmentBytes = 8 * mib
 	messageBytes = 16 << 10
+	memberBytes  = 16
 	reserveBytes = segmentBytes * 5 / 4
 
 	// finished and removed complete the parts of a model's segment. Nobody can read what is removed.
@@ -27,6 +28,14 @@ type chunk struct {
 	part   Parts
 	bytes  int64
 	copied bool
+	isTiny bool // its messages have memberBytes
+}
+
+func (c *chunk) messages() int64 {
+	if c.isTiny {
+		return c.bytes / memberBytes
+	}
+	return c.bytes / messageBytes
 }
 
 // model is a log on a disk, with the real budget. It implements Survey exactly, and carries plans out.
@@ -62,7 +71,7 @@ func sizeOf(chunks []chunk, parts Parts) (a Amount) {
 			a.CopyBytes += c.bytes / 8
 		case c.part.Has(parts):
 			if a.CopyBytes += c.bytes; !c.copied && c.part.Has(inQueues) {
-				a.NewCopies += c.bytes / messageBytes
+				a.NewCopies += c.messages()
 			}
 		}
 	}

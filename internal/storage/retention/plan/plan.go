@@ -14,8 +14,6 @@
 // The scenarios in testdata show each rule.
 package plan
 
-import "github.com/leasemq/leasemq/internal/storage/budget"
-
 // Reason is why a segment is to be deleted.
 type Reason uint8
 
@@ -181,12 +179,15 @@ func (d decision) delete(reason Reason, keeps Parts) Plan {
 func (d decision) compact(roundBytes int64) Plan {
 	const messages, outcomes = Visible | Delayed, Steps | Results | PastHistories
 	logIsSparse := func() bool {
-		all, stateBytes := d.InLog(messages|outcomes), int64(0)
+		all := d.InLog(messages | outcomes)
+		bytes := all.weightBytes()
 		if !d.Thinned { // copies of small messages can take more space in the snapshots than they free
-			stateBytes = all.NewCopies * budget.CopyStateBytes
+			bytes = all.CopyBytes + all.stateBytes()
 		}
-		return all.CopyBytes+stateBytes <= d.halfOfLog() || all.CopyBytes < roundBytes
+		return bytes <= d.halfOfLog() || all.CopyBytes < roundBytes
 	}
+	// A compaction frees no index entries, so the rows of many tiny copies could exceed all that it frees.
+	isSmall := func(parts Parts) bool { return d.InSegment(parts).weightBytes() <= SmallBytes(d.SegmentBytes) }
 	switch {
 	case !d.Examine:
 		return Plan{Obstacle: NotDue}
@@ -194,9 +195,9 @@ func (d decision) compact(roundBytes int64) Plan {
 		return Plan{Obstacle: Standby}
 	case !d.Thinned && !d.RefusesSends && d.HasMessages():
 		return Plan{Obstacle: NotDue}
-	case !d.isSmall(messages) && !logIsSparse(), !d.fitsInMemory(Visible):
+	case !isSmall(messages) && !logIsSparse(), !d.fitsInMemory(Visible):
 		return Plan{Obstacle: NotDue}
-	case !d.isSmall(messages|outcomes) && !logIsSparse():
+	case !isSmall(messages|outcomes) && !logIsSparse():
 		return Plan{Obstacle: Outcomes}
 	case !d.Covered:
 		return Plan{Reason: Sparse, Obstacle: Uncovered}
@@ -267,7 +268,8 @@ func (d decision) shortenHistories(keeps Parts) Parts {
 
 // ifRoom returns the plan if all of its copies fit, because copying only a part would use room without freeing any.
 func (d decision) ifRoom(reason Reason, keeps Parts) Plan {
-	if d.copyBytes(keeps) > d.RoomBytes() {
+	// The deletion makes room for the snapshots to grow by a segment. The members of blocks can need many times as much.
+	if d.copyBytes(keeps)+max(d.InSegment(keeps).stateBytes()-d.SegmentBytes, 0) > d.RoomBytes() {
 		return Plan{Reason: reason, Keeps: keeps, Obstacle: NoRoom}
 	}
 	return Plan{Reason: reason, Keeps: keeps}

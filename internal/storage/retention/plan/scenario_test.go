@@ -53,6 +53,7 @@ var (
 //	hard-limit=N              the hard limit on the log
 //	taken=N                   how much of the room for copies consumers have used
 //	max-copies=N              the memory for copies; a MiB has 64 messages
+//	tiny                      the named messages take 16 bytes each, as members of blocks
 //	keeps-finished            the policy allows no early deletion
 //	purged, thinned           see Conditions
 //	uncovered, standby, connected-standby
@@ -114,7 +115,7 @@ func parseScenario(t *testing.T, d *datadriven.TestData) *model {
 					d.Fatalf(t, "cannot read %q", word)
 				}
 				c := sources[i].chunk
-				c.bytes = int64(size * mib)
+				c.bytes, c.isTiny = int64(size*mib), d.HasArg("tiny")
 				rest.bytes -= c.bytes
 				m.send(c)
 			}

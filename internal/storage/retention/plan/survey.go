@@ -17,7 +17,7 @@ type Conditions struct {
 
 	// NeedsRoom says that a disk is short of its headroom, and that the policy allows early deletion. See CanFreeEnough.
 	NeedsRoom bool
-	// RefusesSends says that a disk is nearly full, and LackBytes is what must be freed for it to accept sends.
+	// RefusesSends says that a disk is nearly full, and LackBytes is how much log must be deleted for it to accept sends.
 	RefusesSends bool
 	LackBytes    int64
 	// LogIsFull says that the next segment cannot be allocated.
@@ -66,6 +66,12 @@ type Amount struct {
 func (a Amount) Plus(b Amount) Amount {
 	return Amount{CopyBytes: a.CopyBytes + b.CopyBytes, NewCopies: a.NewCopies + b.NewCopies}
 }
+
+// stateBytes returns the space that the new copies take in the snapshots.
+func (a Amount) stateBytes() int64 { return a.NewCopies * budget.CopyStateBytes }
+
+// weightBytes is CopyBytes, but at least half of stateBytes. Only the members of blocks are small enough for that to matter.
+func (a Amount) weightBytes() int64 { return max(a.CopyBytes, a.stateBytes()/2) }
 
 // Parts is a set of the kinds of data that can outlive their segment.
 type Parts uint16
