@@ -5,6 +5,8 @@ import (
 
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/internal/storage/budget"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -71,8 +73,17 @@ func (pl *planner) checkDiskForPlan(w *Pop, allowed, most int) error {
 	case allowed < most: // the consumer has not chosen so small a pop
 		return nil
 	default:
-		return pl.CheckRoomForPop(grantNeed, jobs, pl.picker.Bytes())
+		return pl.CheckRoomForPop(grantNeed, jobs, pl.logBytesOfPlan)
 	}
+}
+
+// logBytesOfPlan returns the space that the planned jobs take in the log.
+func (pl *planner) logBytesOfPlan() (bytes int) {
+	for i := range pl.picker.Rows {
+		row := &pl.picker.Rows[i]
+		bytes += state.LogBytes(consumequeue.Entry{Size: row.Size, Flags: row.Flags})
+	}
+	return bytes
 }
 
 // isShortOfDisk reports whether the subscription in a slot gets only a trickle of jobs, or none, for lack of disk space.

@@ -30,16 +30,25 @@ type diskSpace struct {
 	floor       atomic.Int64                // see KeepFloor
 	checked     atomic.Pointer[budget.Disk] // at the last CheckDisk, for callers that cannot take the lock
 	backlog     backlogCount
+	// measuredMembers is the part of Node.members whose index entries free takes into account.
+	measuredMembers atomic.Int64
 }
 
-func (d *diskSpace) refresh(l *mmaplog.Log) error {
+// measureDisk updates the free and the total space. It needs no lock.
+func (nd *Node) measureDisk() error {
+	d := &nd.disk
 	d.looking.Lock()
 	defer d.looking.Unlock()
-	free, total, err := l.Space()
+	members := nd.members.Load()
+	if members > 0 { // otherwise the index may not be open yet
+		members -= int64(nd.Index.Stats().DirtyBytes / consumequeue.EntryBytes)
+	}
+	free, total, err := nd.Log.Space()
 	if err != nil {
 		return err
 	}
 	d.free.Store(free)
+	d.measuredMembers.Store(max(members, d.measuredMembers.Load()))
 	d.total.Store(total)
 	return nil
 }
@@ -66,6 +75,7 @@ func (nd *Node) describeDisk(d *budget.Disk) {
 	end, leases, perAck := nd.Log.Appended(), nd.State.Leases, int64(SettleBytes/2)
 	d.Segment, d.Measured, d.CopiesOnWrite = int64(nd.Journal.SegmentBytes()), nd.checksDisk(), nd.Log.Traits().CopiesOnWrite
 	d.Free, d.Reserved, d.Margin = nd.disk.free.Load(), nd.Log.Reserved(), nd.freeAtWatermark()
+	d.Index = (nd.members.Load() - nd.disk.measuredMembers.Load()) * budget.IndexEntryBytes
 	d.LogUsed, d.Floor, d.FollowersRoom = int64(end-nd.Log.First()), nd.disk.floor.Load(), budget.Unlimited
 	d.Left, d.Full = nd.Journal.DiskRoom()
 	d.OwnLeft = d.Left
@@ -190,7 +200,7 @@ func (nd *Node) keepReserve() {
 		nd.Logger.Warn("cannot reserve enough space for a full disk",
 			"held", nd.Log.Reserved(), "wanted", want, "error", err)
 	}
-	_ = nd.disk.refresh(nd.Log) // CheckDisk reports errors
+	_ = nd.measureDisk() // CheckDisk reports errors
 }
 
 // releaseForSegment frees a part of the reserve if the log needs it for its next segment. It reports whether the log is
@@ -206,7 +216,7 @@ func (nd *Node) releaseForSegment() bool {
 	d.Free, d.Reserved, d.OwnLeft = nd.disk.free.Load(), nd.Log.Reserved(), nd.Log.DiskFree()
 	bytes, ok := d.Release()
 	if nd.Log.GiveReserve(bytes) > 0 {
-		_ = nd.disk.refresh(nd.Log)
+		_ = nd.measureDisk()
 		nd.Log.RetryAllocation() // before another program takes the space
 	}
 	return ok
@@ -259,14 +269,14 @@ func (nd *Node) SendsRefused() string {
 // onAllocate is called by the log, without the lock, after it has allocated a segment and before it uses it. Producers
 // can fill several segments between two calls of CheckDisk.
 func (nd *Node) onAllocate() {
-	_ = nd.disk.refresh(nd.Log) // CheckDisk reports errors
+	_ = nd.measureDisk() // CheckDisk reports errors
 }
 
 // onSegment is called by the log, without the lock, when a new segment is ready or could not be allocated.
 func (nd *Node) onSegment() {
 	allocating := false
 	if nd.Log.DiskFull() {
-		_ = nd.disk.refresh(nd.Log)
+		_ = nd.measureDisk()
 		allocating = nd.releaseForSegment()
 	}
 	if q := nd.Options.Quorum; q != nil {
@@ -284,7 +294,7 @@ func (nd *Node) onSegment() {
 // returns true. It takes the lock.
 func (nd *Node) CheckDisk() (healed bool) {
 	short := nd.disk.short.Load()
-	err := nd.disk.refresh(nd.Log)
+	err := nd.measureDisk()
 	if unknown := err != nil; unknown != nd.disk.unknown.Swap(unknown) && unknown {
 		nd.Logger.Warn("cannot measure the free disk space: the last value is used", "error", err)
 	}

@@ -21,13 +21,15 @@ const (
 // backlogCount is a recent result of Node.backlog. The journal lock guards it.
 type backlogCount struct{ jobs, expiresMs int64 }
 
-// CheckRoomForPop returns the refusal of a pop that would use the room of larger ones, or nil. bytes is the size of the
-// records of its jobs. It needs the lock.
-func (nd *Node) CheckRoomForPop(grant journal.Need, jobs, bytes int) error {
+// CheckRoomForPop returns the refusal of a pop that would use the room of larger ones, or nil. logBytes returns the
+// space that its jobs take in the log. It needs the lock.
+func (nd *Node) CheckRoomForPop(grant journal.Need, jobs int, logBytes func() int) error {
 	if _, full := nd.Journal.DiskRoom(); !full {
 		return nil
 	}
-	pop := budget.Pop{Jobs: int64(jobs), JobBytes: int64(bytes), LogBytes: popAndAckBytes, MaxBytes: int64(grant.Bytes), Backlog: nd.backlog()}
+	pop := budget.Pop{
+		Jobs: int64(jobs), JobBytes: int64(logBytes()), LogBytes: popAndAckBytes, MaxBytes: int64(grant.Bytes), Backlog: nd.backlog(),
+	}
 	if nd.Options.Quorum != nil {
 		pop.LogBytes += 2 * codec.EntryBytes
 	}

@@ -17,7 +17,8 @@ import (
 )
 
 const (
-	// followSliceBytes is how many bytes of received records one hold of the lock applies.
+	// followSliceBytes is how many bytes of received records one hold of the lock applies. A member of a block counts
+	// as the smallest record of a message in addition.
 	followSliceBytes = 256 << 10
 	// roomPause is how often a follower checks whether its full buffer or indexes have room again.
 	roomPause = time.Millisecond
@@ -201,7 +202,9 @@ func (f *follower) followSome(records []byte) (rest []byte, err error) {
 	defer f.Unlock()
 	r, room := &f.record, f.Log.RingFree()
 	f.BeginBatch()
-	for done := 0; len(records) > 0 && done < followSliceBytes && err == nil; {
+	membersBefore := f.members.Load()
+	memberBytes := func() int { return int(f.members.Load()-membersBefore) * journal.LeastMessageBytes }
+	for done := 0; len(records) > 0 && done+memberBytes() < followSliceBytes && err == nil; {
 		r.Header = codec.ParseHeader(records)
 		n, payloadAt := codec.Padded(int(r.Header.Length)), codec.HeaderBytes+r.Header.Type.AssignedBytes()
 		if done += n; done > room {

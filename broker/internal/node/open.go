@@ -158,7 +158,7 @@ func (nd *Node) recoverState() (err error) {
 	}
 	nd.Dispatched.Store(nd.Journal.Stable())
 	if o.Standby { // Start does the same, and logs an error
-		_ = nd.disk.refresh(nd.Log)
+		_ = nd.measureDisk()
 	}
 	if nd.Log.Traits().CopiesOnWrite {
 		nd.Logger.Warn("this file system needs free space to overwrite data, even for acks: "+
@@ -177,7 +177,7 @@ func (nd *Node) Start(first func()) error {
 	}
 	isNew := nd.Epoch() == 0
 	if err := nd.Journal.Start(); err != nil {
-		_ = nd.disk.refresh(nd.Log)
+		_ = nd.measureDisk()
 		if advice := nd.segmentAdvice(); advice != "" && mmaplog.IsShortage(err) {
 			err = fmt.Errorf("%s: %w", advice, err)
 		}
@@ -271,6 +271,7 @@ func (nd *Node) replayed(r *mmaplog.Record) error {
 			return nil // the topic was deleted later
 		}
 		return state.EachMessage(&r.Header, r.Assigned, r.Payload, func(p codec.MessagePlace, entry consumequeue.Entry) error {
+			nd.countMembers(&entry, 1)
 			return nd.Index.Recover(p.Topic, p.Queue, p.Offset, entry)
 		})
 	case codec.TypeDelayed:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/leasemq/leasemq/internal/storage/budget"
 	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/mmaplog"
 )
@@ -27,10 +28,12 @@ func (nd *Node) SnapshotIsCheap() bool {
 	return nd.Log.Appended() > position+uint64(snapshotShare*bytes)
 }
 
-// nextSnapshot returns the log position at which the next snapshot is due.
+// nextSnapshot returns the log position at which the next snapshot is due. The index entries of blocks count as log, because
+// the time of a replay depends on the number of messages, and a member can take as little as eight bytes.
 func (nd *Node) nextSnapshot() uint64 {
 	position, bytes := nd.Journal.Newest()
-	return position + uint64(snapshotWait(nd.snapshotBytes.Load(), bytes))
+	indexBytes := (nd.members.Load() - nd.snapshotMembers.Load()) * budget.IndexEntryBytes
+	return position + uint64(max(snapshotWait(nd.snapshotBytes.Load(), bytes)-indexBytes, 0))
 }
 
 // snapshotWait returns how many log bytes must follow a snapshot of the given size before the next one.
@@ -47,6 +50,7 @@ type SnapshotReport = journal.SnapshotReport
 // Snapshot takes and publishes a snapshot. It takes the lock, and concurrent calls wait for each other. After an error
 // the earlier snapshots are intact.
 func (nd *Node) Snapshot(ctx context.Context) (SnapshotReport, error) {
+	members := nd.members.Load()
 	r, err := nd.Journal.Snapshot(ctx)
 	if err != nil {
 		nd.Stats.SnapshotsFailed.Add(1)
@@ -55,6 +59,7 @@ func (nd *Node) Snapshot(ctx context.Context) (SnapshotReport, error) {
 		}
 		return r, err
 	}
+	nd.snapshotMembers.Store(members)
 	nd.Stats.Snapshots.Add(1)
 	nd.Stats.SnapshotUs.Store(r.Took.Microseconds())
 	nd.Stats.FrozenUsMax.Store(max(nd.Stats.FrozenUsMax.Load(), r.Frozen.Microseconds()))

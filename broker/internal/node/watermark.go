@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/internal/storage/budget"
 )
 
 // The watermark keeps a margin of the disk free, so that consumers can work a backlog off. The margin that they need
@@ -36,7 +36,7 @@ func (nd *Node) freeAtWatermark() int64 {
 func (nd *Node) storedBytes() int64 {
 	_, snapshot := nd.Journal.Newest()
 	entries := int64(nd.State.Topics.Messages()) + int64(nd.State.Delayed.Len())
-	return nd.logBytes() + nd.Log.Reserved() + 2*snapshot + entries*consumequeue.EntryBytes
+	return nd.logBytes() + nd.Log.Reserved() + 2*snapshot + entries*budget.IndexEntryBytes
 }
 
 func (nd *Node) logBytes() int64 {

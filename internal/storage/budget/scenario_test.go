@@ -20,7 +20,7 @@ const mib = 1 << 20
 // Each line of a scenario is a command with settings, which last until they are set again. Sizes are in MiB, and a
 // segment has 32. These settings describe the disk, after the fields of Disk:
 //
-//	free reserved margin used left followers acks snapshots floor, and the switches full, cow and measured (0 or 1)
+//	free reserved margin used left followers acks snapshots index floor, and the switches full, cow and measured (0 or 1)
 //
 // The commands are:
 //
@@ -70,7 +70,7 @@ func (s *scenario) run(command string) string {
 		Segment: 32 * mib, Measured: v["measured"] == 1, CopiesOnWrite: v["cow"] == 1, Full: v["full"] == 1,
 		Free: s.size("free"), Reserved: s.size("reserved"), Margin: s.size("margin"), LogUsed: s.size("used"),
 		OwnLeft: s.size("left"), Left: s.size("left"), FollowersRoom: s.size("followers"),
-		Acks: s.size("acks"), Snapshots: s.size("snapshots"), Floor: s.size("floor"),
+		Acks: s.size("acks"), Snapshots: s.size("snapshots"), Index: s.size("index"), Floor: s.size("floor"),
 	}
 	switch command {
 	case "writes":

@@ -10,7 +10,7 @@ const LargePopJobs = 64
 // Pop describes a pop that is about to be granted.
 type Pop struct {
 	Jobs     int64
-	JobBytes int64 // the total size of the records of its jobs
+	JobBytes int64 // the space that its jobs take in the log
 	LogBytes int64 // about what the pop and its ack append
 	MaxBytes int64 // the most that a grant appends
 	Backlog  int64 // the deliveries that all groups still need

@@ -181,9 +181,6 @@ func (p *Picker) Begin(table *lease.Table, topic Topic, terms *Terms, turns *Tur
 	clear(p.keyQueues)
 }
 
-// Bytes returns the size of the records that the plan delivers.
-func (p *Picker) Bytes() int { return p.bytes }
-
 // Commit stores the turns of the plan, and calls exhausted for each queue that has no job until an event marks it active.
 // It must precede the plan's record, because applying the record marks queues active and may free key queues.
 func (p *Picker) Commit(turns *Turns, exhausted func(queue uint16)) {
