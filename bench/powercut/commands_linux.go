@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -63,7 +64,19 @@ var inputs = map[string]string{
 	"manifest.yaml": "topics:\n  applied: {}\n",
 	"old":           "the old password",
 	"new":           "the new password",
-	"messages":      strings.Repeat(strings.Repeat("x", 200)+"\n", 1000),
+	"messages":      randomLines(1000),
+}
+
+// randomLines returns n lines of about 400 bytes that do not compress, so that they fill several segments.
+func randomLines(n int) string {
+	var lines strings.Builder
+	for range n {
+		for range 15 {
+			lines.WriteString(rand.Text())
+		}
+		lines.WriteByte('\n')
+	}
+	return lines.String()
 }
 
 func words(command string) []string {
