@@ -46,7 +46,7 @@ var requests = []request{
 	{"schedule put nightly --topic orders --every 24h third", "export", "nightly"},
 	{"schedule run nightly", "peek --topic orders", "third"},
 	{"schedule pause nightly", "schedule list", "paused"},
-	{"schedule delete nightly", "export", "!nightly"},
+	{"schedule delete nightly", "schedule list", "!nightly"},
 	{"group delete billing --yes", "export", "!billing"},
 	{"topic delete orders --yes", "export", "!orders"},
 	{"user add admin --password-file old --yes", "export", "admin"},
