@@ -212,10 +212,8 @@ func (c *comparison) flush(q *queueComparison) error {
 	clear(have[n:]) // unreadable entries will differ, and be rewritten
 	first, end, differ := 0, 0, 0
 	for i := range entries {
-		if first := c.o.Journal.Log().First(); entries[i].Flags == 0 && entries[i].Position < first && have[i].Written() && have[i].Position < first {
-			if moved := entries[i]; moved == (consumequeue.Entry{Position: moved.Position, Size: have[i].Size, Flags: have[i].Flags, TagHash: have[i].TagHash, OrderHash: have[i].OrderHash}) {
-				entries[i] = have[i] // the message was copied forward, and both point into deleted segments
-			}
+		if standsForCopy(c.o.Journal.Log(), have[i], entries[i]) {
+			entries[i] = have[i]
 		}
 		if entries[i] == have[i] {
 			continue
@@ -237,6 +235,18 @@ func (c *comparison) flush(q *queueComparison) error {
 	q.rewritten += differ
 	c.o.Sync()
 	return nil
+}
+
+// standsForCopy reports whether old is as good as moved, the entry that a scan has made for a message that was copied
+// forward. Both then point into deleted segments. The size and the flags of a member differ from one block to the next.
+func standsForCopy(log *mmaplog.Log, old, moved consumequeue.Entry) bool {
+	if !old.Written() || max(old.Position, moved.Position) >= log.First() || old.TagHash != moved.TagHash || old.OrderHash != moved.OrderHash {
+		return false
+	}
+	if state.IsMember(moved.Flags) {
+		return state.IsMember(old.Flags) && Sound(log, old)
+	}
+	return moved.Flags == 0 && old.Flags == 0 && old.Size == moved.Size
 }
 
 // Sound reports whether an index entry is plausible: it has a valid size and lies within one segment, below the end of

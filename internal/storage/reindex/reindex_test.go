@@ -267,6 +267,52 @@ func TestOffsetsWhoseRecordsWereDeletedCountAsRemoved(t *testing.T) {
 	}
 }
 
+func TestMenderKeepsTheEntriesOfMembersThatWereCopiedForward(t *testing.T) {
+	r := &rig{journaltest.Start(t), t, map[uint32][]consumequeue.Entry{}}
+	r.CreateTopic(jobs, "jobs")
+	r.CreateTopic(mails, "mails")
+	var packer codec.Packer
+	members := make([]journal.RunMessage, 3)
+	for i := range members {
+		packer.Add(&codec.View{Body: []byte("a job")})
+		members[i].Message = new(journal.Message)
+	}
+	var block codec.Block
+	_, err := block.Parse(packer.Append(nil, new(packer.Bodies())))
+	r.Must(err)
+	crc := codec.Checksum(0, block.Packed)
+	var places []codec.MemberPlace
+	r.Write(func(tx *journal.Tx) {
+		slot, _ := tx.State.Topics.WithID(jobs)
+		h := tx.AppendBlock(slot, &block, crc, members)
+		for i, m := range members {
+			entry := state.MemberEntry(&h, &block, i)
+			r.Index.Queue(jobs, 0).Append(entry)
+			r.sent[jobs] = append(r.sent[jobs], entry)
+			places = append(places, codec.MemberPlace{Offset: m.Place.Offset, ID: m.Place.ID, BornMs: h.WallMs})
+		}
+		tx.Publish()
+	})
+	for r.Journal.Log().Appended() < journaltest.SegmentBytes {
+		r.Send(mails, 20, 10_000)
+	}
+	r.Restart() // so that the entries are read from the index files
+	r.Write(func(tx *journal.Tx) { tx.AppendBlockCopy(jobs, block.Packed, crc, places) })
+	r.Write(func(tx *journal.Tx) { tx.Append(&codec.Retain{LogStart: journaltest.SegmentBytes}) })
+	r.Snapshot()
+	_, _, err = r.Journal.Log().RemoveBefore(journaltest.SegmentBytes)
+	r.Must(err)
+
+	tooSmall := r.sent[jobs][1]
+	tooSmall.Size = 1
+	r.overwrite(jobs, 1, tooSmall)
+	r.repair(jobs)
+	r.expectWrong(jobs, 1)
+	if repaired := r.entries(jobs)[1]; !reindex.Sound(r.Journal.Log(), repaired) {
+		t.Errorf("the damaged entry has become %+v", repaired)
+	}
+}
+
 // lateQuorum is a cluster that confirms the log of a restarted node only when the node waits for that.
 type lateQuorum struct {
 	quorum.Quorum
