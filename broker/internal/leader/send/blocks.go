@@ -59,8 +59,12 @@ func (sd *Sender) readBlocks(o *request.Request, batch *Batch) error {
 // storeEntries decides and stores the entries of a request that has a block, and returns how many messages it has stored.
 func (sd *Sender) storeEntries(o *request.Request, batch *Batch, to *destination) (stored uint64) {
 	if !sd.keepsQueueOrder(batch, to) {
+		// The members of the blocks alternate, so each block keeps its bodies, and is decompressed only once.
+		sd.expanded = make([]expandedBlock, len(batch.sent.Blocks))
+		defer func() { sd.expanded = nil }()
 		return sd.storeEach(o, batch, to)
 	}
+	defer func() { sd.lastExpanded.block = nil }() // the next request reuses the address
 	sent, block, single := &batch.sent, 0, 0
 	for _, entry := range batch.request.Messages {
 		if !codec.IsBlock(entry) {
@@ -150,7 +154,7 @@ func (sd *Sender) storeBlock(batch *Batch, b *codec.SentBlock, crc uint32, to *d
 	sd.Stats.StoredInBlocks.Add(uint64(len(run)))
 }
 
-// expandedBlock is the block whose members a request is storing singly.
+// expandedBlock is a block whose members a request is storing singly.
 type expandedBlock struct {
 	block   *codec.Block
 	bodies  codec.Bodies
@@ -159,7 +163,10 @@ type expandedBlock struct {
 
 // expand returns m, which is a member of a block, as a single message. The result is valid until the next call.
 func (sd *Sender) expand(m *Message) *Message {
-	x := &sd.expanded[int(m.blockNumber)%len(sd.expanded)]
+	x := &sd.lastExpanded
+	if sd.expanded != nil {
+		x = &sd.expanded[m.blockNumber]
+	}
 	if x.block != m.block {
 		x.block = m.block
 		_ = x.block.Decompress(&x.bodies) // the consumers of such members get the error
