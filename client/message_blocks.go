@@ -49,6 +49,10 @@ func openRecords(op protocol.Opcode, topic string, records []byte) *answerRecord
 
 func (a *answerRecords) close() {
 	clear(a.members)
+	for _, b := range a.blocks { // they point into the answer, which the pool must not keep alive
+		b.Block = codec.Block{}
+		b.bodies.Reset()
+	}
 	a.records, a.blocks, a.members, a.memberBytes = nil, a.blocks[:0], a.members[:0], 0
 	answerRecordsPool.Put(a)
 }

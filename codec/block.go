@@ -188,6 +188,9 @@ func (b *Block) Decompress(to *Bodies) (err error) {
 	return err
 }
 
+// Reset drops the reference to the block, and keeps the memory for the next one.
+func (bodies *Bodies) Reset() { bodies.joined = nil }
+
 // MemoryBytes returns how much memory the bodies keep.
 func (bodies *Bodies) MemoryBytes() int { return cap(bodies.buffer) }
 
