@@ -76,6 +76,9 @@ func (run *Run) load(ctx context.Context, h handling) error {
 	if len(run.FileMessages) > 0 {
 		run.Note("each body has %d more bytes than in the file, by which it is timed and verified", loadHead+loadTail)
 	}
+	if !h.awaitAnswers { // SendAsync forms batches
+		run.doubtRepeats(codec.MaxBlockMembers)
+	}
 	run.Batch = 1
 	l := &load{Run: run, handling: h}
 	if h.awaitAnswers { // the first lane is the top level of the JSON report

@@ -61,6 +61,7 @@ func (w *sendWorkload) Run(ctx context.Context, run *Run) error {
 		return err
 	}
 	run.source.uniqueKeys = w.keys
+	run.doubtRepeats(run.Batch)
 	hasUniqueKey := func(m client.Message) bool { return m.UniqueKey != "" }
 	if w.encodeOnce && (w.keys || w.fresh || slices.ContainsFunc(run.FileMessages, hasUniqueKey)) {
 		return &SettingError{errors.New("--encode-once repeats a request, so it does not go with unique keys or --fresh-producers")}
@@ -141,7 +142,7 @@ func (run *Run) newSending(ctx context.Context, clients []*client.Client, lane *
 	}
 	s := &sending{lane: lane, source: run.source}
 	if s.source == nil {
-		s.source = &source{messages: []client.Message{{Body: run.body(run.Size, 1)}}}
+		s.source = &source{messages: run.randomMessages(run.Size, run.Batch)}
 	}
 	s.source.toShard = isShard(ctx, clients[0])
 	senders := len(clients) * run.Window

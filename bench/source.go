@@ -55,11 +55,7 @@ func (run *Run) useSource(addedBytes int) error {
 	case size < 0:
 		return &SettingError{fmt.Errorf("--size is below %d", addedBytes)}
 	default:
-		count := min(max(randomPoolBytes/max(size, 1), 1), maxRandomBodies)
-		all := run.body(count*size, 1)
-		for i := range count {
-			s.messages = append(s.messages, client.Message{Body: all[i*size : (i+1)*size]})
-		}
+		s.messages = run.randomMessages(size, maxRandomBodies)
 	}
 	total := 0
 	for i := range s.messages {
@@ -71,6 +67,26 @@ func (run *Run) useSource(addedBytes int) error {
 		run.Note("the run repeats %s of the file", plural(len(s.messages), "message"))
 	}
 	return nil
+}
+
+// randomMessages returns up to most messages whose bodies differ, so that they do not compress better together than alone.
+func (s *Settings) randomMessages(size, most int) []client.Message {
+	messages := make([]client.Message, min(max(randomPoolBytes/max(size, 1), 1), most))
+	all := s.body(len(messages)*size, 1)
+	for i := range messages {
+		messages[i].Body = all[i*size : (i+1)*size]
+	}
+	return messages
+}
+
+// doubtRepeats marks the result as unreliable if a request of perRequest messages has a message of the file twice. The client
+// compresses such copies to almost nothing.
+func (run *Run) doubtRepeats(perRequest int) {
+	isSmall := func(m client.Message) bool { return len(m.Body) <= codec.MaxMemberBodyBytes && m.UniqueKey == "" }
+	if n := len(run.FileMessages); n < perRequest && run.Compression != "none" && slices.ContainsFunc(run.FileMessages, isSmall) {
+		run.noteDoubt("the file has so few messages that they repeat within a request, and compress far better than different ones: "+
+			"use a file of at least %d messages", perRequest)
+	}
 }
 
 // CheckFileMessage returns an error if a benchmark cannot send a message of a file many times and handle it at once.

@@ -70,6 +70,7 @@ func (w *workWorkload) Run(ctx context.Context, run *Run) error {
 	if err := run.useSource(0); err != nil {
 		return err
 	}
+	run.doubtRepeats(max(run.Batch, rig.FillBatch))
 	clients, err := run.dialAll(ctx, "leasemq bench work", run.Consumers)
 	if err != nil {
 		return err
