@@ -10,6 +10,9 @@ const (
 	// fullBlockBytes is the size from which a block takes no further member. A larger block compresses hardly better, and
 	// makes the read of one member slower.
 	fullBlockBytes = 32 << 10
+	// fullOrderedBlockBytes replaces fullBlockBytes for a message with an order key. Ordered and fair groups take such messages
+	// from all over a backlog, and may expand a block for each.
+	fullOrderedBlockBytes = 16 << 10
 )
 
 const _ = uint(MaxBlockBytes - fullBlockBytes - MaxMemberBodyBytes - maxMemberHeadBytes)
@@ -49,8 +52,11 @@ func (p *Packer) Bytes() int { return blockFixedBytes + len(p.rows) + len(p.head
 // HasRoomFor reports whether v should join the block. An empty block has room for a packable message, and for any member of
 // another block.
 func (p *Packer) HasRoomFor(v *View) bool {
-	bytes := len(p.heads) + len(p.bodies)
-	return p.Len() < MaxBlockMembers && bytes < fullBlockBytes && bytes+v.headBytes()+len(v.Body) <= MaxBlockBytes
+	bytes, fullBytes := len(p.heads)+len(p.bodies), fullBlockBytes
+	if len(v.OrderKey) > 0 {
+		fullBytes = fullOrderedBlockBytes
+	}
+	return p.Len() < MaxBlockMembers && bytes < fullBytes && bytes+v.headBytes()+len(v.Body) <= MaxBlockBytes
 }
 
 // Add adds the tag, the key, the order key, the properties and the body of v as a member. HasRoomFor must be true.
