@@ -64,8 +64,8 @@ func (w *Pop) findWholeBlocks() {
 // noBlock is the popRow.block of a message that has a record of its own in the answer.
 const noBlock = -1
 
-// appendRecords is a recordsReader that reads from source. It returns logread.ErrCold after it has expanded maxBlocks blocks.
-func (en *encoder) appendRecords(dst []byte, w *Pop, source logread.Source, maxBlocks int) ([]byte, error) {
+// appendRecords is a recordsReader that reads from source.
+func (en *encoder) appendRecords(dst []byte, w *Pop, source logread.Source) ([]byte, error) {
 	res, start := &w.result, len(dst)
 	w.findWholeBlocks()
 	hasSingleMembers := res.findRecords()
@@ -73,19 +73,13 @@ func (en *encoder) appendRecords(dst []byte, w *Pop, source logread.Source, maxB
 	if err != nil || !hasSingleMembers {
 		return dst, err
 	}
-	read := func(dst []byte, position uint64) error {
-		if maxBlocks--; maxBlocks < 0 {
-			return logread.ErrCold
-		}
-		return source.Read(dst, position)
-	}
 	for i := range res.rows {
 		row := &res.rows[i]
 		if !state.IsMember(row.flags) || row.block != noBlock {
 			continue
 		}
 		row.at = len(dst) - start
-		if dst, err = en.Messages.AppendMember(dst, row.entry(), read); err != nil {
+		if dst, err = en.Messages.AppendMember(dst, row.entry(), source.Read); err != nil {
 			return dst, err
 		}
 		if len(dst)-start != row.at+int(row.size) {
