@@ -82,8 +82,8 @@
 # these. Possible: 64KiB or more. Default: never. SIGHUP
 #retention-hard-size: 200GB
 
-# amount of log between two snapshots, which bounds what a restart replays; it grows up to fourfold while the state is
-# large. Possible: 0 or more, as 64MiB or 20GB. Default: 256MiB. SIGHUP
+# amount of log, with the index of its blocks, between two snapshots, which bounds what a restart replays; it grows up
+# to fourfold while the state is large. Possible: 0 or more, as 64MiB or 20GB. Default: 256MiB. SIGHUP
 #snapshot-every: 256MiB
 
 # disk usage in percent above which sends are refused. auto keeps free space equal to a ninth of the broker's data,

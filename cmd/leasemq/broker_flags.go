@@ -46,7 +46,7 @@ func defineBrokerFlags(flags *pflag.FlagSet, f *server.Config) {
 		"log size above which the oldest messages are deleted even if a group still needs them; the broker counts "+
 			"and logs these (default: never)")
 	flags.Var((*byteSize)(&f.SnapshotBytes), "snapshot-every",
-		"amount of log between two snapshots, which bounds what a restart replays; it grows up to fourfold while "+
+		"amount of log, with the index of its blocks, between two snapshots, which bounds what a restart replays; it grows up to fourfold while "+
 			"the state is large (default 256MiB)")
 	f.Watermark = broker.AutoWatermark
 	flags.Var((*watermarkFlag)(&f.Watermark), "watermark",
