@@ -269,6 +269,14 @@ func FuzzBlockRecord(f *testing.F) {
 	})
 }
 
+func TestBlockThatInflatesItsLengthsCountsWithItsOwnSize(t *testing.T) {
+	entry := packBlock(S2, sampleMembers()...)
+	le.PutUint16(entry[blockFixedBytes+6:], 65_535) // the length of the first body
+	if messages, bytes := ExpandedSize(entry); messages != 1 || bytes != len(entry) {
+		t.Errorf("%d messages of %d bytes, want 1 of %d", messages, bytes, len(entry))
+	}
+}
+
 // FuzzSendEntries checks that the entries of an accepted SEND give each message exactly one rank, and that ExpandedSize is a bound.
 func FuzzSendEntries(f *testing.F) {
 	single, _ := (&Message{Body: []byte("single")}).Append(nil)

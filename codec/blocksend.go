@@ -15,17 +15,20 @@ func AppendRanks(dst []byte, ranks []uint16) []byte {
 	return dst
 }
 
-// ExpandedSize returns how many messages an entry of a SEND has, and an upper bound for the length of their payloads. The
-// entry may be invalid.
+// ExpandedSize returns how many messages an entry of a SEND has, and the length of their payloads. An invalid block counts as
+// one message, so that its refusal waits for no room.
 func ExpandedSize(entry []byte) (messages, bytes int) {
-	if !IsBlock(entry) || len(entry) < blockFixedBytes {
+	if !IsBlock(entry) {
 		return 1, len(entry)
 	}
-	messages = min(int(entry[2]), (len(entry)-blockFixedBytes)/MemberRowBytes)
-	for row := range slices.Chunk(entry[blockFixedBytes:][:messages*MemberRowBytes], MemberRowBytes) {
-		bytes += messageFixedBytes + producerBytes + memberRow(row).headBytes() + memberRow(row).bodyBytes()
+	var b Block
+	if _, err := b.Parse(entry); err != nil {
+		return 1, len(entry)
 	}
-	return messages, bytes
+	for i := range b.Len() {
+		bytes += b.PayloadBytes(i)
+	}
+	return b.Len(), bytes
 }
 
 // SentBlock is a block in a SEND.
