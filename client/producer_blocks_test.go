@@ -111,17 +111,22 @@ func TestBlocksEndAtTheirLimitsAndAtSingleMessages(t *testing.T) {
 		change(messages[3])
 		return messages
 	}
+	ordered := similarMessages(40, 1024)
+	for _, m := range ordered {
+		m.OrderKey = "k"
+	}
 	for name, c := range map[string]struct {
 		messages []*Message
 		want     []int
 	}{
-		"128 members":      {similarMessages(300, 10), []int{128, 128, 44}},
-		"32 KiB":           {similarMessages(70, 1024), []int{32, 32, 6}},
-		"one message":      {similarMessages(1, 100), nil},
-		"a large body":     {changed(func(m *Message) { m.Body = make([]byte, codec.MaxMemberBodyBytes+1) }), []int{3, 3}},
-		"a delay":          {changed(func(m *Message) { m.Delay = time.Second }), []int{3, 3}},
-		"a unique key":     {changed(func(m *Message) { m.UniqueKey = "u" }), []int{3, 3}},
-		"large properties": {changed(func(m *Message) { m.Properties = []Property{{"p", string(make([]byte, 5000))}} }), []int{3, 3}},
+		"128 members":            {similarMessages(300, 10), []int{128, 128, 44}},
+		"32 KiB":                 {similarMessages(70, 1024), []int{32, 32, 6}},
+		"16 KiB with order keys": {ordered, []int{16, 16, 8}},
+		"one message":            {similarMessages(1, 100), nil},
+		"a large body":           {changed(func(m *Message) { m.Body = make([]byte, codec.MaxMemberBodyBytes+1) }), []int{3, 3}},
+		"a delay":                {changed(func(m *Message) { m.Delay = time.Second }), []int{3, 3}},
+		"a unique key":           {changed(func(m *Message) { m.UniqueKey = "u" }), []int{3, 3}},
+		"large properties":       {changed(func(m *Message) { m.Properties = []Property{{"p", string(make([]byte, 5000))}} }), []int{3, 3}},
 		"keys and properties": {changed(func(m *Message) {
 			m.Tag, m.Key, m.OrderKey, m.Properties, m.Body = "tag", "key", "order", []Property{{"p", "v"}}, nil
 		}), []int{7}},
