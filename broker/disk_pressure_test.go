@@ -45,6 +45,7 @@ type pressureRig struct {
 	sessions map[string]uint64
 	jobs     []*pressureJob // by the number at the start of the body
 	open     map[string]int // confirmed jobs that are not done, by topic
+	packing  *packing       // of its sends, or nil
 	popSize  int
 	failing  bool
 	fatal    bool // a failure makes its job dead
@@ -67,6 +68,7 @@ func newPressureRig(t *testing.T, diskBytes, retentionBytes int64) *pressureRig 
 func (p *pressureRig) connect() {
 	p.c = p.dial()
 	p.c.hello(protocol.FeatureSteps | protocol.FeatureReject | protocol.FeatureMemoryHold | protocol.FeatureDiskHold)
+	p.c.packing = p.packing
 }
 
 func (p *pressureRig) addTopic(name string) {
@@ -586,11 +588,12 @@ func TestPressureOfRandomLoadsIsWorkedOff(t *testing.T) {
 	t.Parallel()
 	first := testsize.Seed()
 	for seed := first; seed < first+uint64(testsize.Choose(1, 3, 60)); seed++ {
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) { workOffRandomLoad(t, rand.New(rand.NewPCG(seed, 0))) })
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) { workOffRandomLoad(t, rand.New(rand.NewPCG(seed, 0)), false) })
+		t.Run(fmt.Sprint("blocks,seed=", seed), func(t *testing.T) { workOffRandomLoad(t, rand.New(rand.NewPCG(seed, 0)), true) })
 	}
 }
 
-func workOffRandomLoad(t *testing.T, random *rand.Rand) {
+func workOffRandomLoad(t *testing.T, random *rand.Rand, inBlocks bool) {
 	diskBytes := 7*pressureSegment + random.Int64N(7*pressureSegment)
 	p := newPressureRig(t, diskBytes, diskBytes/2+random.Int64N(diskBytes))
 	if diskBytes%2 == 0 {
@@ -609,12 +612,20 @@ func workOffRandomLoad(t *testing.T, random *rand.Rand) {
 			x.body = max(x.body, 4*(recordBytes+x.checkpoint+x.value+x.child))
 		}
 	}
+	if inBlocks { // without compression, because the limits on what a job may write count its stored size
+		p.packing = &packing{uncompressed: true}
+		p.connect()
+		kinds = append(kinds, pressureJob{body: 2000, checkpoint: sometimes(500)})
+	}
 	p.popSize = 1 << random.IntN(7)
 	t.Logf("a disk of %d bytes, pops of %d, and the jobs %v", diskBytes, p.popSize, kinds)
 	for p.send("t", 5, kinds[random.IntN(len(kinds))]) {
 		if random.IntN(100) == 0 {
 			p.failFor(1)
 		}
+	}
+	if inBlocks && p.c.stat("messages_stored_in_blocks") == 0 {
+		t.Fatal("no block was stored")
 	}
 	if p.failFor(random.IntN(60)); random.IntN(2) == 0 {
 		p.reopen()
