@@ -142,7 +142,7 @@ func TestBackupToAFullDisk(t *testing.T) {
 		disk := mounted(t, "-t", "tmpfs", "-o", "size=2m", "tmpfs")
 		dir := filepath.Join(disk, "backup")
 		b := newBroker(t, "--segment-size", "1MiB")
-		at(t, b, strings.Repeat(strings.Repeat("x", 1000)+"\n", 2000), "send", "--topic", "t", "--compress", "none")
+		at(t, b, strings.Repeat(strings.Repeat("x", 1000)+"\n", 2300), "send", "--topic", "t", "--compress", "none")
 		r := leasemq(t, nil, "backup", dir, "--addr", b.Addr)
 		if r.code != exitError || !strings.Contains(r.stderr, "no space left on device") {
 			t.Fatalf("exit code %d: %s", r.code, r.stderr)

@@ -128,7 +128,7 @@ func TestPromoteNamesWhatIsMissing(t *testing.T) {
 	b := startBroker(t, testdir.New(t), "", "--segment-size", "64KiB")
 	config, dir, web := standbyConfig(t, b.Addr)
 	stop := startStandby(t, config, web)
-	at(t, b, strings.Repeat(strings.Repeat("x", 200)+"\n", 1000), "send", "--topic", "orders")
+	at(t, b, strings.Repeat(strings.Repeat("x", 200)+"\n", 1000), "send", "--topic", "orders", "--compress", "none")
 	succeeds(t, "", "broker", "move", "--addr", b.Addr)
 	stop()
 	lost := mmaplog.SegmentPath(dir, 64<<10)

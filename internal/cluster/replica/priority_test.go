@@ -11,6 +11,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/admin"
+	"github.com/leasemq/leasemq/codec"
 )
 
 const (
@@ -41,9 +42,10 @@ func (c *cluster) startRankedLoad() *rankedLoad {
 	must(c.t, cl.CreateTopicWith(ctx, rankedTopic, client.TopicOptions{Queues: 1, Priorities: true}))
 	must(c.t, cl.CreateGroupWith(ctx, ratedGroup, client.GroupOptions{MaxRate: ratedStarts, Invisible: time.Hour}))
 	c.subscribe(cl, ratedGroup, rankedTopic)
+	unpacked := make([]byte, codec.MaxMemberBodyBytes+1) // the members of a block would be read from the cache, and never fail
 	_, err := cl.Producer(client.ProducerOptions{}).SendBatch(ctx, rankedTopic, slices.Concat(
 		slices.Repeat([]*client.Message{{Priority: client.PriorityLow}, {}}, 20),
-		slices.Repeat([]*client.Message{{Priority: client.PriorityHigh}}, rankedHigh)))
+		slices.Repeat([]*client.Message{{Priority: client.PriorityHigh, Body: unpacked}}, rankedHigh)))
 	must(c.t, err)
 	l.working.Go(func() {
 		for ; ctx.Err() == nil; time.Sleep(200 * time.Millisecond) {
