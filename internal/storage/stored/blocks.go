@@ -187,13 +187,14 @@ func (r *Reader) MemberAt(position uint64) (record []byte, err error) {
 		start+length > min(log.Appended(), log.SegmentEnd(start)) {
 		return nil, nil
 	}
-	raw = make([]byte, length)
-	if err := r.readFor(position, raw, start); err != nil {
+	b := expandedBlocks.Get().(*expandedBlock)
+	defer expandedBlocks.Put(b)
+	b.raw = slices.Grow(b.raw[:0], int(length))[:length]
+	if err := r.readFor(position, b.raw, start); err != nil {
 		return nil, err
 	}
-	var b codec.BlockRecord
 	const payloadAt = codec.HeaderBytes + codec.MessageAssignedBytes
-	if b.Parse(&h, raw[codec.HeaderBytes:], raw[payloadAt:]) != nil || int(index[0]) >= b.Len() {
+	if b.Parse(&h, b.raw[codec.HeaderBytes:], b.raw[payloadAt:]) != nil || int(index[0]) >= b.Len() {
 		return nil, nil
 	}
 	return b.AppendRecordWithoutBody(nil, int(index[0])), nil
