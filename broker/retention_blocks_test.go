@@ -172,9 +172,14 @@ func TestFullDiskOfBodiesThatShrinkAHundredTimesIsWorkedOff(t *testing.T) {
 		}
 		return isAccepted
 	}
-	for before := -1; before < sent; p.tick() { // the index is not on the simulated disk, so a measurement can end a refusal
+	for before := -1; before < sent; p.tick() {
 		for before = sent; send(); {
 		}
+		// The index is not on the simulated disk, so a refusal that counts unwritten entries ends once they are written.
+		if err := p.e.node.Index.Sync(); err != nil {
+			t.Fatal(err)
+		}
+		p.e.node.CheckDisk()
 	}
 	if stored := int(p.c.stat("messages_stored_in_blocks")); stored != sent || sent*bodyBytes/stragglerEvery < diskBytes {
 		t.Fatalf("%d of %d messages were stored in blocks", stored, sent)
