@@ -69,7 +69,8 @@ func (run *Run) useSource(addedBytes int) error {
 	return nil
 }
 
-// randomMessages returns up to most messages whose bodies differ, so that they do not compress better together than alone.
+// randomMessages returns up to most messages whose bodies differ, so that they do not compress better together than
+// alone.
 func (s *Settings) randomMessages(size, most int) []client.Message {
 	messages := make([]client.Message, min(max(randomPoolBytes/max(size, 1), 1), most))
 	all := s.body(len(messages)*size, 1)
@@ -79,8 +80,8 @@ func (s *Settings) randomMessages(size, most int) []client.Message {
 	return messages
 }
 
-// doubtRepeats marks the result as unreliable if a request of perRequest messages has a message of the file twice. The client
-// compresses such copies to almost nothing.
+// doubtRepeats marks the result as unreliable if a request of perRequest messages has a message of the file twice. The
+// client compresses such copies to almost nothing.
 func (run *Run) doubtRepeats(perRequest int) {
 	isSmall := func(m client.Message) bool { return len(m.Body) <= codec.MaxMemberBodyBytes && m.UniqueKey == "" }
 	if n := len(run.FileMessages); n < perRequest && run.Compression != "none" && slices.ContainsFunc(run.FileMessages, isSmall) {

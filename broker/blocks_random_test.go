@@ -17,9 +17,9 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// TestBlocksChangeNoOutcome gives the same random work to two brokers, of which only one stores blocks. Their answers must be
-// equal, except for ids and sizes. With an even seed, the other broker gets the same blocks and stores their members singly.
-// With an odd seed, it gets single messages.
+// TestBlocksChangeNoOutcome gives the same random work to two brokers, of which only one stores blocks. Their answers
+// must be equal, except for ids and sizes. With an even seed, the other broker gets the same blocks and stores their
+// members singly. With an odd seed, it gets single messages.
 func TestBlocksChangeNoOutcome(t *testing.T) {
 	t.Parallel()
 	first, seeds := cmp.Or(*seedFlag, testsize.Seed()), testsize.Choose(2, 4, 400)
@@ -89,7 +89,8 @@ type blockSend struct {
 	packing packing
 }
 
-// blockSegmentBytes is so large that only retire fills a segment. Both brokers then have the same messages in each segment.
+// blockSegmentBytes is so large that only retire fills a segment. Both brokers then have the same messages in each
+// segment.
 const blockSegmentBytes = 2 << 20
 
 func playBlockWork(t *testing.T, seed uint64, withBlocks bool) *blockWork {
@@ -167,7 +168,8 @@ func (w *blockWork) note(what string, values ...any) {
 	w.transcript = append(w.transcript, string(line))
 }
 
-// ignoredFields are the fields of answers that depend on ids, positions, sizes or the packing. Records are noted separately.
+// ignoredFields are the fields of answers that depend on ids, positions, sizes or the packing. Records are noted
+// separately.
 var ignoredFields = []string{"Receipt", "Records", "Record", "RecordOffset", "RecordLength", "Bytes", "KeptLog", "Handle", "Position", "KeyQueues"}
 
 // appendValue prints v with numbers instead of ids, and without the fields that may differ.
@@ -505,7 +507,8 @@ func (w *blockWork) expire() {
 	w.c.limit("jobs", 0, 0)
 }
 
-// retire lets all groups catch up, and has retention delete the segment of all messages so far. It copies the dead letters.
+// retire lets all groups catch up, and has retention delete the segment of all messages so far. It copies the dead
+// letters.
 func (w *blockWork) retire() {
 	for range 16 { // delayed messages become ready
 		w.advance(250 * time.Millisecond)
@@ -532,8 +535,8 @@ func (w *blockWork) retire() {
 	w.note("retire", log.First()/blockSegmentBytes)
 }
 
-// crash kills the broker after a pop, whose grant it may lose. The next broker starts from the log or from a snapshot, and may
-// have to rebuild the index.
+// crash kills the broker after a pop, whose grant it may lose. The next broker starts from the log or from a snapshot,
+// and may have to rebuild the index.
 func (w *blockWork) crash() {
 	if w.rnd.IntN(2) == 0 {
 		w.take()

@@ -28,8 +28,8 @@ const (
 	blockedJobs     = 3 * membersPerBlock
 )
 
-// threeBlocks is a broker whose topic jobs has three blocks in one queue, none of which is in memory. The faults hit the
-// second block.
+// threeBlocks is a broker whose topic jobs has three blocks in one queue, none of which is in memory. The faults hit
+// the second block.
 type threeBlocks struct {
 	readCase
 	sent  []protocol.SendResult

@@ -13,8 +13,8 @@ import (
 // Like a client library, a connection of the rig hides blocks from its test. The test sends single messages, and sees a
 // record for each message in the answer to a POP or a PULL.
 
-// packing says how the messages of a SEND become blocks. The zero value makes blocks that are as large as a client's, with
-// Snappy, in the order of the request.
+// packing says how the messages of a SEND become blocks. The zero value makes blocks that are as large as a client's,
+// with Snappy, in the order of the request.
 type packing struct {
 	members      int  // the most in a block, or 0
 	queues       int  // if not 0, messages with keys are grouped for this number of queues
@@ -50,7 +50,8 @@ func (r *rig) sendBlocks(topic string, p packing, messages ...codec.Message) []p
 	return results
 }
 
-// compressibleMessages returns n messages whose bodies shrink well. A body is the prefix and a number, padded with dots.
+// compressibleMessages returns n messages whose bodies shrink well. A body is the prefix and a number, padded with
+// dots.
 func compressibleMessages(prefix string, n, bodyBytes int) []codec.Message {
 	list := make([]codec.Message, n)
 	for i := range list {
@@ -60,8 +61,8 @@ func compressibleMessages(prefix string, n, bodyBytes int) []codec.Message {
 	return list
 }
 
-// pack returns a request like plain that has its packable messages in blocks, even a lone one. The members of a block have
-// one producer and consecutive numbers, which number provides.
+// pack returns a request like plain that has its packable messages in blocks, even a lone one. The members of a block
+// have one producer and consecutive numbers, which number provides.
 func (p packing) pack(plain *protocol.SendRequest) *protocol.SendRequest {
 	packed := *plain
 	packed.Messages = nil
@@ -95,7 +96,8 @@ func (p packing) pack(plain *protocol.SendRequest) *protocol.SendRequest {
 	return &packed
 }
 
-// number encodes messages with the sequences from first on, which it assigns in the order in which pack sends the messages.
+// number encodes messages with the sequences from first on, which it assigns in the order in which pack sends the
+// messages.
 func (p packing) number(t testing.TB, messages []codec.Message, producer, first uint64) [][]byte {
 	payloads := make([][]byte, len(messages))
 	encode := func(rank int, m codec.Message) {
@@ -120,8 +122,8 @@ func packableView(payload []byte) (v codec.View, ok bool) {
 	return v, ok
 }
 
-// grouped returns the ranks of messages in the order in which pack sends them. Only neighbors that are packable and have a
-// key change places.
+// grouped returns the ranks of messages in the order in which pack sends them. Only neighbors that are packable and
+// have a key change places.
 func (p packing) grouped(payloads [][]byte) []int {
 	ranks, queues := make([]int, len(payloads)), make([]int, len(payloads))
 	for rank, payload := range payloads {
@@ -208,8 +210,8 @@ func (c *conn) withoutBlocks(a answer) []byte {
 
 func isMemberRow(r protocol.RecordRange) bool { return r.Length == codec.MemberRowBytes }
 
-// expandBlocks returns a record for each range, and makes the ranges refer to those. It fails the test if a block has a member
-// that the answer does not deliver.
+// expandBlocks returns a record for each range, and makes the ranges refer to those. It fails the test if a block has a
+// member that the answer does not deliver.
 func (c *conn) expandBlocks(records []byte, ranges []protocol.RecordRange) (expanded []byte) {
 	type answerBlock struct {
 		codec.BlockRecord

@@ -10,8 +10,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// answerRecords reads the messages in the records of a POP or PULL answer, which may include blocks. A member of a block
-// gets its payload only in appendMembers, so that the caller can first allocate one buffer for all.
+// answerRecords reads the messages in the records of a POP or PULL answer, which may include blocks. A member of a
+// block gets its payload only in appendMembers, so that the caller can first allocate one buffer for all.
 type answerRecords struct {
 	op      protocol.Opcode
 	topic   string

@@ -16,8 +16,8 @@ import (
 // takesBlocks reports whether the broker accepts blocks.
 func (l *limits) takesBlocks() bool { return l.version >= protocol.BlocksVersion }
 
-// minGroupMembers is how many messages there must be for each queue before they are grouped by queue. Smaller blocks would
-// lose more in compression than they gain by being delivered whole.
+// minGroupMembers is how many messages there must be for each queue before they are grouped by queue. Smaller blocks
+// would lose more in compression than they gain by being delivered whole.
 const minGroupMembers = 4
 
 // requestPacker holds the memory for packing one request.
@@ -45,8 +45,8 @@ type plainMessage struct {
 
 var requestPackers = sync.Pool{New: func() any { return new(requestPacker) }}
 
-// pack replaces the frame of the SEND c, which is complete but not numbered, by one with blocks. countAt is the offset of its
-// count, and queue is the queue that it names.
+// pack replaces the frame of the SEND c, which is complete but not numbered, by one with blocks. countAt is the offset
+// of its count, and queue is the queue that it names.
 func (p *Producer) pack(c *call, countAt int, topic string, queue int32) {
 	r := requestPackers.Get().(*requestPacker)
 	defer requestPackers.Put(r)
@@ -127,8 +127,8 @@ func (r *requestPacker) appendBlocks(from, to int) {
 	r.closeBlock(r.sorted[first:])
 }
 
-// sort sets sorted to the ranks [from, to), and reports whether it has grouped them by queue. It does so only if all have a
-// key, because the broker chooses the queue of the others.
+// sort sets sorted to the ranks [from, to), and reports whether it has grouped them by queue. It does so only if all
+// have a key, because the broker chooses the queue of the others.
 func (r *requestPacker) sort(from, to int) (isGrouped bool) {
 	r.sorted, isGrouped = r.sorted[:0], to-from >= minGroupMembers*r.keyQueues
 	for rank := from; rank < to; rank++ {
@@ -165,8 +165,8 @@ func (r *requestPacker) closeBlock(ranks []uint16) {
 	r.entries++
 }
 
-// unpack replaces the frame of the SEND c, which has blocks, by one for a broker that takes none. The messages keep their
-// numbers, so that any broker recognizes a retry.
+// unpack replaces the frame of the SEND c, which has blocks, by one for a broker that takes none. The messages keep
+// their numbers, so that any broker recognizes a retry.
 func (c *call) unpack() {
 	var request protocol.SendRequest
 	var sent codec.SendEntries
@@ -190,8 +190,8 @@ func (c *call) unpack() {
 	packed.release()
 }
 
-// keyQueueCache remembers protocol.SendAnswer.KeyQueues by the hash of the topic. The messages of a topic that has lost its
-// entry to another one are merely not grouped.
+// keyQueueCache remembers protocol.SendAnswer.KeyQueues by the hash of the topic. The messages of a topic that has lost
+// its entry to another one are merely not grouped.
 type keyQueueCache [32]atomic.Pointer[topicKeyQueues]
 
 type topicKeyQueues struct {

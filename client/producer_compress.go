@@ -134,7 +134,8 @@ func (c *compressor) compressSmall(x *codec.Message, topic string, buffer *compr
 
 func hasShrunk(before, after int) bool { return after < before-before/minSavingParts }
 
-// compressBlock returns the joined bodies of a block's members, compressed if that is worthwhile. The result may lie in buffer.
+// compressBlock returns the joined bodies of a block's members, compressed if that is worthwhile. The result may lie in
+// buffer.
 func (c *compressor) compressBlock(bodies codec.Message, members int, buffer []byte) codec.Message {
 	algorithm, aboveBytes := c.algorithm, c.aboveBytes
 	if c.snappyIfSmall {

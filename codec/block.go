@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// A block holds several small messages, its members, whose bodies are compressed together. A sender packs it, the broker
-// stores it unchanged in one record (blockrecord.go), and a pop that leases all members gets that record. The layout is part
-// of the on-disk and wire formats:
+// A block holds several small messages, its members, whose bodies are compressed together. A sender packs it, the
+// broker stores it unchanged in one record (blockrecord.go), and a pop that leases all members gets that record. The
+// layout is part of the on-disk and wire formats:
 //
 //	 0  u8   0x80, which no message begins with
 //	 1  u8   compression of the bodies
@@ -75,8 +75,8 @@ func invalidBlock(format string, args ...any) error {
 	return fmt.Errorf("%w: a block %s", ErrMessage, fmt.Sprintf(format, args...))
 }
 
-// Parse validates the block at the start of data, makes b refer to it, and returns the bytes that follow it. It decompresses
-// nothing, and does not allocate unless it fails. The error wraps ErrMessage.
+// Parse validates the block at the start of data, makes b refer to it, and returns the bytes that follow it. It
+// decompresses nothing, and does not allocate unless it fails. The error wraps ErrMessage.
 func (b *Block) Parse(data []byte) (rest []byte, err error) {
 	if len(data) < blockFixedBytes || data[0] != blockMark || data[3] != 0 || Compression(data[1]) > S2 {
 		return nil, invalidBlock("of %d bytes has no valid header", len(data))
@@ -176,8 +176,8 @@ type Bodies struct {
 	undecodable bool
 }
 
-// Decompress replaces the contents of to with the bodies of b, and returns the error of Message.Decompress. to is usable
-// after an error too; see AppendPayload. If the bodies are not compressed, to points into the block.
+// Decompress replaces the contents of to with the bodies of b, and returns the error of Message.Decompress. to is
+// usable after an error too; see AppendPayload. If the bodies are not compressed, to points into the block.
 func (b *Block) Decompress(to *Bodies) (err error) {
 	stored := Message{Compression: b.Compression, RawBytes: uint32(b.allBodyBytes()), Body: b.storedBodies}
 	if b.Compression != None {
@@ -194,9 +194,9 @@ func (bodies *Bodies) Reset() { bodies.joined = nil }
 // MemoryBytes returns how much memory the bodies keep.
 func (bodies *Bodies) MemoryBytes() int { return cap(bodies.buffer) }
 
-// AppendPayload appends member i as the payload of a single, uncompressed message. If the bodies could not be decompressed,
-// the message has a body of the same length that cannot be decompressed either. Every reader thus treats it as it
-// treats such a single message, and none sees the bytes of another member.
+// AppendPayload appends member i as the payload of a single, uncompressed message. If the bodies could not be
+// decompressed, the message has a body of the same length that cannot be decompressed either. Every reader thus treats
+// it as it treats such a single message, and none sees the bytes of another member.
 func (b *Block) AppendPayload(dst []byte, i int, bodies *Bodies) []byte {
 	at, n := len(dst), b.BodyBytes(i)
 	dst = b.appendHead(dst, i, n)

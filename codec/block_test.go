@@ -188,8 +188,8 @@ func TestRanksOrderTheMessagesOfASend(t *testing.T) {
 	}
 }
 
-// checkExpansion checks that every member of a parsed block becomes a valid message of the announced length, and returns the sum
-// of those lengths.
+// checkExpansion checks that every member of a parsed block becomes a valid message of the announced length, and
+// returns the sum of those lengths.
 func checkExpansion(t *testing.T, b *Block) (total int) {
 	var bodies Bodies
 	if err := b.Decompress(&bodies); err != nil && !errors.Is(err, ErrMessage) {
@@ -230,7 +230,8 @@ func FuzzBlock(f *testing.F) {
 	})
 }
 
-// FuzzBlockRecord checks that a record which parses expands to valid records, and that its places survive a new encoding.
+// FuzzBlockRecord checks that a record which parses expands to valid records, and that its places survive a new
+// encoding.
 func FuzzBlockRecord(f *testing.F) {
 	for _, kind := range []Type{TypeBlock, TypeBlockCopy} {
 		f.Add(blockVector("", kind).bytes)
@@ -277,7 +278,8 @@ func TestBlockThatInflatesItsLengthsCountsWithItsOwnSize(t *testing.T) {
 	}
 }
 
-// FuzzSendEntries checks that the entries of an accepted SEND give each message exactly one rank, and that ExpandedSize is a bound.
+// FuzzSendEntries checks that the entries of an accepted SEND give each message exactly one rank, and that ExpandedSize
+// is a bound.
 func FuzzSendEntries(f *testing.F) {
 	single, _ := (&Message{Body: []byte("single")}).Append(nil)
 	f.Add(AppendRanks(packBlock(S2, sampleMembers()...), []uint16{0, 2, 5}), single, AppendRanks(packBlock(None, sampleMembers()...), []uint16{1, 4, 6}))

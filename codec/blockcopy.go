@@ -29,11 +29,12 @@ type BlockCopy struct {
 	buffer []byte
 }
 
-// Set makes c a copy of some members of r, of which there must be at least one. The copy has no byte of any other member.
+// Set makes c a copy of some members of r, of which there must be at least one. The copy has no byte of any other
+// member.
 //
 // A copy of all members repeats the block as it is. Otherwise, bodies that the sender has not compressed stay so, and
-// undecodable ones stay undecodable. The others are compressed with zstd, so that they rarely take more space than all bodies
-// did with the sender's algorithm.
+// undecodable ones stay undecodable. The others are compressed with zstd, so that they rarely take more space than all
+// bodies did with the sender's algorithm.
 func (c *BlockCopy) Set(r *BlockRecord, members MemberSet) {
 	c.Places = c.Places[:0]
 	for i := range r.Len() {

@@ -10,8 +10,8 @@ const (
 	// fullBlockBytes is the size from which a block takes no further member. A larger block compresses hardly better, and
 	// makes the read of one member slower.
 	fullBlockBytes = 32 << 10
-	// fullOrderedBlockBytes replaces fullBlockBytes for a message with an order key. Ordered and fair groups take such messages
-	// from all over a backlog, and may expand a block for each.
+	// fullOrderedBlockBytes replaces fullBlockBytes for a message with an order key. Ordered and fair groups take such
+	// messages from all over a backlog, and may expand a block for each.
 	fullOrderedBlockBytes = 16 << 10
 )
 
@@ -49,8 +49,8 @@ func (p *Packer) Len() int { return len(p.rows) / MemberRowBytes }
 // Bytes returns the length of the block without compression.
 func (p *Packer) Bytes() int { return blockFixedBytes + len(p.rows) + len(p.heads) + len(p.bodies) }
 
-// HasRoomFor reports whether v should join the block. An empty block has room for a packable message, and for any member of
-// another block.
+// HasRoomFor reports whether v should join the block. An empty block has room for a packable message, and for any
+// member of another block.
 func (p *Packer) HasRoomFor(v *View) bool {
 	bytes, fullBytes := len(p.heads)+len(p.bodies), fullBlockBytes
 	if len(v.OrderKey) > 0 {

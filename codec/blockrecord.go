@@ -6,11 +6,11 @@ import (
 )
 
 // A BLOCK record stores a block of new messages, and a BLOCK_COPY record a block of messages that retention has copied
-// forward. Both exist since format version 16. Their assigned fields are those of a MESSAGE record for the first member, with
-// a tag hash of 0. The payload is the block, followed by its breaks.
+// forward. Both exist since format version 16. Their assigned fields are those of a MESSAGE record for the first
+// member, with a tag hash of 0. The payload is the block, followed by its breaks.
 //
-// By default a member follows the one before it: it has the same queue, epoch and time, the next offset, and a serial that
-// is higher by the length of a row. Each member for which that is not so has a break:
+// By default a member follows the one before it: it has the same queue, epoch and time, the next offset, and a serial
+// that is higher by the length of a row. Each member for which that is not so has a break:
 //
 //	u8       index of the member
 //	uvarint  its queue
@@ -38,8 +38,8 @@ const (
 // IsBlock reports whether t is TypeBlock or TypeBlockCopy.
 func (t Type) IsBlock() bool { return t == TypeBlock || t == TypeBlockCopy }
 
-// MemberRowAt returns the offset of a member's row in the record of its block. The first byte of a row is that index, so
-// a row leads to its record.
+// MemberRowAt returns the offset of a member's row in the record of its block. The first byte of a row is that index,
+// so a row leads to its record.
 func MemberRowAt(index int) int { return firstRowAt + index*MemberRowBytes }
 
 // MemberPlace holds what the broker has assigned to a member of a block.
@@ -151,8 +151,8 @@ func (r *BlockRecord) Position(i int) uint64 { return r.Header.Position + uint64
 // RecordBytes returns the length of what AppendRecord appends for member i.
 func (b *Block) RecordBytes(i int) int { return HeaderBytes + MessageAssignedBytes + b.PayloadBytes(i) }
 
-// ShareBytes returns the part of a record of recordBytes, with its padding, that member i accounts for. That is its head, a
-// part of the stored bodies that is proportional to its own, and an equal part of the rest. It rounds up.
+// ShareBytes returns the part of a record of recordBytes, with its padding, that member i accounts for. That is its
+// head, a part of the stored bodies that is proportional to its own, and an equal part of the rest. It rounds up.
 func (b *Block) ShareBytes(i, recordBytes int) int {
 	rest := Padded(recordBytes) - len(b.heads) - len(b.storedBodies)
 	return b.row(i).headBytes() + divideUp(len(b.storedBodies)*b.BodyBytes(i), max(b.allBodyBytes(), 1)) + divideUp(rest, b.Len())

@@ -2,9 +2,9 @@ package codec
 
 import "slices"
 
-// An entry of a SEND is a single message or a block. A block is followed by a u16 for each member, its rank, which is its
-// number among all messages of the request. The single messages have the remaining ranks, in their order. A sender can thus
-// group the messages by queue, while the order of the request and of its results stays that of the ranks.
+// An entry of a SEND is a single message or a block. A block is followed by a u16 for each member, its rank, which is
+// its number among all messages of the request. The single messages have the remaining ranks, in their order. A sender
+// can thus group the messages by queue, while the order of the request and of its results stays that of the ranks.
 const rankBytes = 2
 
 // AppendRanks ends the entry of a block.
@@ -15,8 +15,8 @@ func AppendRanks(dst []byte, ranks []uint16) []byte {
 	return dst
 }
 
-// ExpandedSize returns how many messages an entry of a SEND has, and the length of their payloads. An invalid block counts as
-// one message, so that its refusal waits for no room.
+// ExpandedSize returns how many messages an entry of a SEND has, and the length of their payloads. An invalid block
+// counts as one message, so that its refusal waits for no room.
 func ExpandedSize(entry []byte) (messages, bytes int) {
 	if !IsBlock(entry) {
 		return 1, len(entry)
@@ -47,15 +47,16 @@ type SentMessage struct {
 	Member int32 // its index in that block
 }
 
-// SendEntries holds the parsed blocks of a SEND, and the order of its messages. Its memory is reused for the next request.
+// SendEntries holds the parsed blocks of a SEND, and the order of its messages. Its memory is reused for the next
+// request.
 type SendEntries struct {
 	Blocks []SentBlock
 	// Messages is indexed by rank.
 	Messages []SentMessage
 }
 
-// Parse validates the blocks among the entries of a SEND that may have up to maxMessages messages. It does not look into
-// single messages. The error wraps ErrMessage.
+// Parse validates the blocks among the entries of a SEND that may have up to maxMessages messages. It does not look
+// into single messages. The error wraps ErrMessage.
 func (s *SendEntries) Parse(entries [][]byte, maxMessages int) error {
 	total := len(entries)
 	s.Blocks = s.Blocks[:0]

@@ -351,8 +351,8 @@ func (r *Reader) ReadRecord(position uint64) (Record, error) {
 	return s.readRecord(r.geo.offset(position), size)
 }
 
-// ReadAt fills dst from a position, without verifying anything. dst must lie within one segment. Pages that the disk cannot
-// read appear as zeros.
+// ReadAt fills dst from a position, without verifying anything. dst must lie within one segment. Pages that the disk
+// cannot read appear as zeros.
 func (r *Reader) ReadAt(dst []byte, position uint64) error {
 	if err := r.checkPosition(position); err != nil {
 		return err

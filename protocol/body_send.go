@@ -7,8 +7,8 @@ import (
 
 var _ Body = (*SendAnswer)(nil)
 
-// SendEntries yields the elements of SendRequest.Messages in the body of a SEND, up to MaxSendEntries. It lets the broker size
-// up a request before decoding it. Only Decode checks that the elements are really there.
+// SendEntries yields the elements of SendRequest.Messages in the body of a SEND, up to MaxSendEntries. It lets the
+// broker size up a request before decoding it. Only Decode checks that the elements are really there.
 func SendEntries(body []byte) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		r := reader{b: body, body: "SEND request"}
@@ -53,7 +53,8 @@ func AppendSendResult(dst []byte, m *SendResult) []byte {
 // AppendRefusal ends a SEND answer with SendAnswer.Refusal. text must not be empty, and is truncated to MaxFieldBytes.
 func AppendRefusal(dst []byte, text string) []byte { return appendText(dst, text) }
 
-// AppendSendAnswerTail ends a SEND answer with the fields of m that follow Results. It omits those that are empty, from the end.
+// AppendSendAnswerTail ends a SEND answer with the fields of m that follow Results. It omits those that are empty, from
+// the end.
 func AppendSendAnswerTail(dst []byte, m *SendAnswer) []byte {
 	hasShards := len(m.Shards) > 0 || m.KeyQueues != 0
 	hasDuplicates := len(m.Duplicates) > 0 || hasShards

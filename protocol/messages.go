@@ -200,8 +200,8 @@ type SendAnswer struct {
 	// Shards is the broker's list of shards, if a message may have the cause SendWrongShard. The Queue of such a result is
 	// the index of the right shard in this list (FeatureShardList).
 	Shards []string
-	// KeyQueues is the number of queues over which the topic spreads keys. It is 0 unless the request had a block with a key
-	// or an order key, which needs BlocksVersion.
+	// KeyQueues is the number of queues over which the topic spreads keys. It is 0 unless the request had a block with a
+	// key or an order key, which needs BlocksVersion.
 	KeyQueues uint16
 }
 

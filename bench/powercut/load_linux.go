@@ -23,8 +23,8 @@ const (
 	// maxSkip is the most requests that a disk serves between an event and the cut that is aimed at it. A roll-over, a
 	// snapshot or a deletion takes fewer.
 	maxSkip = 40
-	// minAcksWithBlocks is the number of acks from which a series must have stored and delivered blocks. Few early cuts may
-	// leave no time for that.
+	// minAcksWithBlocks is the number of acks from which a series must have stored and delivered blocks. Few early cuts
+	// may leave no time for that.
 	minAcksWithBlocks = 1000
 	// storeFailed is the exit code of a broker whose disk has failed.
 	storeFailed = 3

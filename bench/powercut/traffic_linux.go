@@ -50,8 +50,8 @@ type traffic struct {
 	running      sync.WaitGroup
 }
 
-// blockSamples finds out whether the brokers of a series use blocks. A cut resets their counters, so the clients read them
-// while they work.
+// blockSamples finds out whether the brokers of a series use blocks. A cut resets their counters, so the clients read
+// them while they work.
 type blockSamples struct {
 	mu  sync.Mutex
 	use drill.BlockUse

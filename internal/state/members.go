@@ -9,8 +9,8 @@ import (
 	"github.com/leasemq/leasemq/internal/state/dedup"
 )
 
-// The index entry of a member of a block describes the record that the member would have alone: Position is that of its row,
-// and Size is its expanded size. The flags lead to the record of the block:
+// The index entry of a member of a block describes the record that the member would have alone: Position is that of its
+// row, and Size is its expanded size. The flags lead to the record of the block:
 //
 //	bits 0-1    zero
 //	bit  2      set
@@ -79,8 +79,8 @@ func MemberOf(r *codec.BlockRecord, i int) (codec.MessagePlace, consumequeue.Ent
 	return place, entry
 }
 
-// EachMessage calls do for the message of a MESSAGE or COPY record, or for each member of a BLOCK or BLOCK_COPY record, until
-// do fails. It returns that error, or the error of a malformed block.
+// EachMessage calls do for the message of a MESSAGE or COPY record, or for each member of a BLOCK or BLOCK_COPY record,
+// until do fails. It returns that error, or the error of a malformed block.
 func EachMessage(h *codec.Header, assigned, payload []byte, do func(codec.MessagePlace, consumequeue.Entry) error) error {
 	if !h.Type.IsBlock() {
 		place := codec.ParseMessagePlace(assigned)

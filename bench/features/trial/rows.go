@@ -51,9 +51,9 @@ const unreachedRate = 10_000_000
 // 1 KiB, so the size x10 of a backlog has ten times as much.
 const leastMemory, cacheJobs = "256MiB", 16 << 10
 
-// keyedBacklog returns the feature in which a group with the given rules reads such a backlog. The jobs of a rare key lie
-// far apart, so a group that follows keys reads all over the backlog. With eight handlers, a fair group would mostly wait
-// for flushes.
+// keyedBacklog returns the feature in which a group with the given rules reads such a backlog. The jobs of a rare key
+// lie far apart, so a group that follows keys reads all over the backlog. With eight handlers, a fair group would
+// mostly wait for flushes.
 func keyedBacklog(rules client.GroupOptions) feature {
 	return feature{group: rules, numKeys: 10_000, isSkewed: true, bodies: "json", bodyBytes: 1024, memoryLimit: leastMemory, handlers: 64}
 }
@@ -114,7 +114,8 @@ type sized struct {
 	jobs    int
 }
 
-// previousGo is the interface of a Go worker of the previous release, whatever the version of the broker and the sender.
+// previousGo is the interface of a Go worker of the previous release, whatever the version of the broker and the
+// sender.
 const previousGo = "previous-go"
 
 var paths = []path{

@@ -10,11 +10,11 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// This file puts the records of a pop into its answer. A block travels as it is stored if the answer has all of its members.
-// Otherwise each member gets a record of its own, so that no consumer receives a body that it has not leased.
+// This file puts the records of a pop into its answer. A block travels as it is stored if the answer has all of its
+// members. Otherwise each member gets a record of its own, so that no consumer receives a body that it has not leased.
 
-// recordsReader appends the records of a pop's rows to dst, each with its padding. It sets popRow.at and popRow.block of each
-// row, and popResult.blocks.
+// recordsReader appends the records of a pop's rows to dst, each with its padding. It sets popRow.at and popRow.block
+// of each row, and popResult.blocks.
 type recordsReader func(dst []byte, w *Pop) ([]byte, error)
 
 // wholeBlock is a block of which an answer has the last member, and perhaps all.

@@ -57,8 +57,8 @@ func (ls *leases) noteSuspension(sub uint32, x *codec.ChangeEntry) {
 // add a twentieth to its CPU time, and they have usually waited about equally long.
 const maxSampledStarts = 4
 
-// chooseSample selects the rows sampled, sampled+stride and so on, each of which stands for stride rows. The first one changes
-// from one pop to the next, so that a pattern in the order of tasks favors none of them.
+// chooseSample selects the rows sampled, sampled+stride and so on, each of which stands for stride rows. The first one
+// changes from one pop to the next, so that a pattern in the order of tasks favors none of them.
 func (res *popResult) chooseSample() {
 	res.stride = max((len(res.rows)+maxSampledStarts-1)/maxSampledStarts, 1)
 	res.sampled = int(res.token % uint64(res.stride))

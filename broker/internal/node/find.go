@@ -14,9 +14,9 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// A message id contains the log position of the message's first record, or of its row in a block. A forged id can point into a body in which a
-// producer has embedded a fake record, so a record counts only if the queue index or the delay index points back to it.
-// If that part of the log was deleted, the copies that retention has made are searched.
+// A message id contains the log position of the message's first record, or of its row in a block. A forged id can point
+// into a body in which a producer has embedded a fake record, so a record counts only if the queue index or the delay
+// index points back to it. If that part of the log was deleted, the copies that retention has made are searched.
 
 // FindMessageThen has a worker find a message and call then, without the lock, to build the answer. unknown is the
 // answer for a unique key that the topic does not remember.

@@ -183,7 +183,8 @@ type Node struct {
 	disk                     diskSpace
 	watermark, snapshotBytes atomic.Int64
 	// members counts the members of blocks that were indexed since Open began, and snapshotMembers those before the newest
-	// snapshot. Their index entries can take several times the space of their log, so the log's growth does not bound them.
+	// snapshot. Their index entries can take several times the space of their log, so the log's growth does not bound
+	// them.
 	members, snapshotMembers atomic.Int64
 
 	failure  error

@@ -28,8 +28,8 @@ func (nd *Node) SnapshotIsCheap() bool {
 	return nd.Log.Appended() > position+uint64(snapshotShare*bytes)
 }
 
-// nextSnapshot returns the log position at which the next snapshot is due. The index entries of blocks count as log, because
-// the time of a replay depends on the number of messages, and a member can take as little as eight bytes.
+// nextSnapshot returns the log position at which the next snapshot is due. The index entries of blocks count as log,
+// because the time of a replay depends on the number of messages, and a member can take as little as eight bytes.
 func (nd *Node) nextSnapshot() uint64 {
 	position, bytes := nd.Journal.Newest()
 	indexBytes := (nd.members.Load() - nd.snapshotMembers.Load()) * budget.IndexEntryBytes

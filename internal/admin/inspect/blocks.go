@@ -71,8 +71,8 @@ func (m *messageReader) memberAt(position uint64) (index int, ok bool) {
 	return int(i), m.hasBlock && distance%codec.MemberRowBytes == 0 && i < uint64(m.block.Len())
 }
 
-// checkBlock checks and applies a BLOCK or BLOCK_COPY record. It decompresses only to compare a copy with an original that is
-// still in the log.
+// checkBlock checks and applies a BLOCK or BLOCK_COPY record. It decompresses only to compare a copy with an original
+// that is still in the log.
 func (t *tally) checkBlock(r *mmaplog.Record) {
 	h, b := &r.Header, &t.block
 	if err := b.parse(r); err != nil {

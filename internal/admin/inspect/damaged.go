@@ -15,8 +15,8 @@ import (
 	"github.com/leasemq/leasemq/mmaplog"
 )
 
-// This file names the messages of damaged records. It trusts none of their bytes, and asks the queue index and the newest
-// snapshot instead.
+// This file names the messages of damaged records. It trusts none of their bytes, and asks the queue index and the
+// newest snapshot instead.
 
 // DamagedMessage is a message whose record is damaged.
 type DamagedMessage struct {
@@ -52,8 +52,8 @@ func (v *verifier) noteDamage(position uint64) error {
 	return nil
 }
 
-// idOf returns the id of the new message that an entry points to, or "" if it is unknown. All ids of an epoch have the same
-// random digits, as far as their positions leave room for them.
+// idOf returns the id of the new message that an entry points to, or "" if it is unknown. All ids of an epoch have the
+// same random digits, as far as their positions leave room for them.
 func (d *damagedRange) idOf(entry consumequeue.Entry) string {
 	epoch, serial := d.earlierID.Parts()
 	if _, position := d.earlierID.Birth(); position == 0 || entry.Flags != 0 && !state.IsMember(entry.Flags) {

@@ -87,8 +87,8 @@ func (f *Filter) matchesHeader(h *codec.Header) bool {
 	return true
 }
 
-// widerTypes has the type that also selects a record. GROUP thus covers every record that creates, changes or deletes a group,
-// and MESSAGE covers every message, however it is stored.
+// widerTypes has the type that also selects a record. GROUP thus covers every record that creates, changes or deletes a
+// group, and MESSAGE covers every message, however it is stored.
 var widerTypes = map[codec.Type]codec.Type{
 	codec.TypeGroupRules: codec.TypeGroup, codec.TypeBlock: codec.TypeMessage, codec.TypeBlockCopy: codec.TypeCopy,
 }

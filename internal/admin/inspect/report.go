@@ -40,7 +40,8 @@ type Report struct {
 	FindingsLeftOff int       `json:"findings_left_off,omitempty"`
 	NotesLeftOff    int       `json:"notes_left_off,omitempty"`
 
-	// Damaged names the messages of the damaged records in Findings, as far as the queue index and the snapshots know them.
+	// Damaged names the messages of the damaged records in Findings, as far as the queue index and the snapshots know
+	// them.
 	Damaged        []DamagedMessage `json:"damaged,omitempty"`
 	DamagedLeftOff int              `json:"damaged_left_off,omitempty"`
 

@@ -164,8 +164,8 @@ func namesRecord(id codec.MessageID, h *codec.Header) bool {
 	return namesPosition(id, h.Epoch, h.Position, h.Position)
 }
 
-// namesPosition reports whether a broker can have given id to the message at a position. last is the position of the last
-// message in the same record, which decides how many digits of the id are random.
+// namesPosition reports whether a broker can have given id to the message at a position. last is the position of the
+// last message in the same record, which decides how many digits of the id are random.
 func namesPosition(id codec.MessageID, epoch uint32, position, last uint64) bool {
 	_, serial := id.Parts()
 	_, lastSerial := codec.NewSaltedMessageID(epoch, last, serial).Parts()
@@ -183,8 +183,8 @@ func (t *tally) checkMessage(r *mmaplog.Record) {
 	t.addMessage(h, &p, consumequeue.Entry{Position: h.Position, Size: h.Length, TagHash: p.TagHash, OrderHash: codec.TagHash(t.view.OrderKey)}, h.Position)
 }
 
-// addMessage checks the id and the offset of a new message in the record with the header h, and notes the index entry that it
-// must have. last is as for namesPosition.
+// addMessage checks the id and the offset of a new message in the record with the header h, and notes the index entry
+// that it must have. last is as for namesPosition.
 func (t *tally) addMessage(h *codec.Header, p *codec.MessagePlace, entry consumequeue.Entry, last uint64) {
 	kind := TypeName(h.Type)
 	t.newestID = p.ID
@@ -212,7 +212,8 @@ func (t *tally) addMessage(h *codec.Header, p *codec.MessagePlace, entry consume
 	q.places.add(p.Offset, entry.Position, entrySum(encoded[:]))
 }
 
-// checkCopy checks a copy in the record with the header h, and compares it with the original if that is still in the log.
+// checkCopy checks a copy in the record with the header h, and compares it with the original if that is still in the
+// log.
 func (t *tally) checkCopy(h *codec.Header, p codec.MessagePlace, bornMs int64, payload func() []byte) {
 	kind := TypeName(h.Type)
 	q := t.queue(p.Topic, p.Queue)
@@ -262,7 +263,8 @@ func (t *tally) checkCopy(h *codec.Header, p codec.MessagePlace, bornMs int64, p
 }
 
 // samePayload reports whether a copy has the payload of its original. The due time of a delayed message may differ,
-// because the copy of a rescheduled message contains the new one. A copy that is or was a member of a block names no producer.
+// because the copy of a rescheduled message contains the new one. A copy that is or was a member of a block names no
+// producer.
 func samePayload(original *mmaplog.Record, copied []byte) bool {
 	if original.Header.Type != codec.TypeDelayed {
 		return bytes.Equal(original.Payload, copied) || bytes.Equal(withoutProducer(original.Payload), copied)

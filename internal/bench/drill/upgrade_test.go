@@ -26,7 +26,8 @@ const (
 
 	upgradeTopic                             = "orders"
 	upgradeQueues, upgradeKeys, upgradeBatch = 8, 32, 128
-	// upgradeBodyBytes is too small for a body to be compressed alone, so only blocks make requests shorter than their bodies.
+	// upgradeBodyBytes is too small for a body to be compressed alone, so only blocks make requests shorter than their
+	// bodies.
 	upgradeBodyBytes = 400
 )
 
@@ -52,8 +53,8 @@ func TestBlocksInFlightSurviveAFailOverToAReleaseWithoutBlocks(t *testing.T) {
 	u.checkTopic()
 }
 
-// upgradeRun is a cluster that is upgraded under load. Each node has two senders that connect only to it, so that requests
-// also pass through the relays of both releases.
+// upgradeRun is a cluster that is upgraded under load. Each node has two senders that connect only to it, so that
+// requests also pass through the relays of both releases.
 type upgradeRun struct {
 	*testing.T
 	ctx        context.Context
@@ -180,8 +181,8 @@ func (u *upgradeRun) awaitBlocksFromAll() {
 	}
 }
 
-// killLeader kills a node, and restarts it when another one leads. If losesAnswers is set, the node has first stored a batch
-// of each sender whose answer the sender does not get.
+// killLeader kills a node, and restarts it when another one leads. If losesAnswers is set, the node has first stored a
+// batch of each sender whose answer the sender does not get.
 func (u *upgradeRun) killLeader(node int, losesAnswers bool) {
 	if losesAnswers {
 		for _, s := range u.senders {

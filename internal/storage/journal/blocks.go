@@ -6,8 +6,9 @@ import (
 	"github.com/leasemq/leasemq/codec"
 )
 
-// AppendBlock is like AppendRun for the members of a block, which it stores in one record. crc is the checksum of b.Packed.
-// members has one element for each member, whose Message needs no payload. The caller must have checked Journal.Format.
+// AppendBlock is like AppendRun for the members of a block, which it stores in one record. crc is the checksum of
+// b.Packed. members has one element for each member, whose Message needs no payload. The caller must have checked
+// Journal.Format.
 func (tx *Tx) AppendBlock(topicSlot uint32, b *codec.Block, crc uint32, members []RunMessage) codec.Header {
 	t := tx.State.Topics
 	topic, queueSlots := t.At(topicSlot).ID, t.QueuesOf(topicSlot)
@@ -66,8 +67,8 @@ func (tx *Tx) putBlock(h *codec.Header, first *codec.MessagePlace, packed []byte
 	tx.j.log.AppendParts(h, tx.assigned[:], packed, tx.payload, codec.Checksum(crc, tx.payload))
 }
 
-// AppendBlockCopy appends and applies copies of messages of one topic, which packed has as its members. places has the place of
-// each, and crc is the checksum of packed.
+// AppendBlockCopy appends and applies copies of messages of one topic, which packed has as its members. places has the
+// place of each, and crc is the checksum of packed.
 func (tx *Tx) AppendBlockCopy(topic uint32, packed []byte, crc uint32, places []codec.MemberPlace) {
 	h := tx.header(codec.TypeBlockCopy)
 	h.BornMs = places[0].BornMs

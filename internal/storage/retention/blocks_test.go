@@ -162,7 +162,8 @@ func isAny(int) bool          { return true }
 
 const nearlyASegment = journaltest.SegmentBytes * 9 / 10
 
-// The expanded stragglers would fill two segments, and the index cannot show that their copies are smaller than their blocks.
+// The expanded stragglers would fill two segments, and the index cannot show that their copies are smaller than their
+// blocks.
 func TestStragglersThatCompressWellAreCopiedIntoLittleRoom(t *testing.T) {
 	r := newBlockRig(t, blockLoad{members: 32, compression: codec.Zstd, body: numberedBody(1000), isStraggler: isFirst}, nearlyASegment)
 	if expanded := len(r.stragglers) * 1000; expanded < 3*journaltest.SegmentBytes/2 {

@@ -105,7 +105,8 @@ func (c *copier) copyAll(live []liveMessage) error {
 	return nil
 }
 
-// blockOf returns the position of the block that has the message of an entry, or 0 if the message has a record of its own.
+// blockOf returns the position of the block that has the message of an entry, or 0 if the message has a record of its
+// own.
 func blockOf(entry consumequeue.Entry) uint64 {
 	if !state.IsMember(entry.Flags) {
 		return 0
@@ -156,8 +157,8 @@ func (c *copier) copySingle(m *liveMessage, read *stored.Message) error {
 
 // copyMembers copies those members of c.block that are still needed into one new block.
 //
-// The members of different blocks are never joined. A copy therefore takes hardly more space than its block, however well
-// the bodies of that block have compressed together, and it mixes no bodies that their senders have kept apart.
+// The members of different blocks are never joined. A copy therefore takes hardly more space than its block, however
+// well the bodies of that block have compressed together, and it mixes no bodies that their senders have kept apart.
 func (c *copier) copyMembers(members []liveMessage) error {
 	if c.alsoCopies != nil {
 		err := c.ifCurrent(func(tx *journal.Tx) error { members = c.withNeighbors(tx, members); return nil })
@@ -165,8 +166,8 @@ func (c *copier) copyMembers(members []liveMessage) error {
 			return err
 		}
 	}
-	// The block is packed without the lock. If a member has become unnecessary meanwhile, it is packed again, because a copy
-	// could bring back a message that a purge or a trim has removed.
+	// The block is packed without the lock. If a member has become unnecessary meanwhile, it is packed again, because a
+	// copy could bring back a message that a purge or a trim has removed.
 	for len(members) > 0 {
 		c.blockCopy.Set(&c.block, setOf(members))
 		packed, places, bytes := c.blockCopy.Packed, c.blockCopy.Places, c.blockCopy.RecordBytes()

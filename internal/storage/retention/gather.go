@@ -66,8 +66,8 @@ func firstThatFit(live []liveMessage, bytes int64) []liveMessage {
 	return live
 }
 
-// isInLaterRound reports whether a later round would copy m, which is a member of a block in the segment. It completes m as
-// that round would.
+// isInLaterRound reports whether a later round would copy m, which is a member of a block in the segment. It completes
+// m as that round would.
 func (d *deletion) isInLaterRound(tx *journal.Tx, m *liveMessage) (isKept bool) {
 	queueSlot, ok := tx.State.Topics.QueueSlot(m.Topic, m.Queue)
 	if !ok || !d.contains(m.entry.Position) {

@@ -14,8 +14,9 @@ func logBytes(entry consumequeue.Entry) int64 { return int64(state.LogBytes(entr
 
 // copyTally adds up the space that copies of messages need. The zero value has counted nothing.
 //
-// The shares of a block's members do not tell that space. If the bodies are equal, one of them compresses to nearly the size
-// of all. The index gives only an upper bound, which can be a hundred times too high, so the tally also packs some blocks.
+// The shares of a block's members do not tell that space. If the bodies are equal, one of them compresses to nearly the
+// size of all. The index gives only an upper bound, which can be a hundred times too high, so the tally also packs some
+// blocks.
 type copyTally struct {
 	mostBytes int64 // the upper bound
 	newCopies int64 // see plan.Amount

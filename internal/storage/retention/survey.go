@@ -153,7 +153,8 @@ func (s *survey) addNeeded(sizes map[plan.Parts]*copyTally) error {
 	return nil
 }
 
-// addUnfinished adds the unfinished messages of a queue below end that have no copy to copies, and returns their offsets.
+// addUnfinished adds the unfinished messages of a queue below end that have no copy to copies, and returns their
+// offsets.
 func (s *survey) addUnfinished(copies *copyTally, q state.QueueName, end uint64) (all []uint64, err error) {
 	for from := uint64(0); from < end && err == nil; {
 		err = s.ifCurrent(func(tx *journal.Tx) error {

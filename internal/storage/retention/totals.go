@@ -11,8 +11,9 @@ import (
 	"github.com/leasemq/leasemq/internal/storage/retention/plan"
 )
 
-// This file estimates how much of the whole log has to be kept. A member of a block counts with its share. Its copy can be
-// larger, but then has a share of its own, so a round of copying that was begun on too low an estimate is not repeated.
+// This file estimates how much of the whole log has to be kept. A member of a block counts with its share. Its copy can
+// be larger, but then has a share of its own, so a round of copying that was begun on too low an estimate is not
+// repeated.
 
 // InLog implements plan.Survey.
 func (s *survey) InLog(parts plan.Parts) (total plan.Amount) {

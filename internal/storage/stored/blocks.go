@@ -16,9 +16,9 @@ import (
 
 // This file turns the members of blocks into ordinary messages.
 
-// AppendMember appends the record that a member of a block would have alone, with a valid checksum and without padding. If
-// the block is not in the cache, it calls read for the block's record, and returns its error. Unlike Record, it follows no
-// copy and repairs nothing, so the caller must use Record after any error that read has not caused.
+// AppendMember appends the record that a member of a block would have alone, with a valid checksum and without padding.
+// If the block is not in the cache, it calls read for the block's record, and returns its error. Unlike Record, it
+// follows no copy and repairs nothing, so the caller must use Record after any error that read has not caused.
 func (r *Reader) AppendMember(dst []byte, entry consumequeue.Entry, read func(dst []byte, position uint64) error) ([]byte, error) {
 	position, bytes := state.RecordOf(entry)
 	index := state.MemberIndex(entry.Flags)
@@ -92,8 +92,8 @@ func (b *expandedBlock) memoryBytes() int {
 
 // blockCache keeps expanded blocks, so that a reader which takes one member at a time expands each block once.
 //
-// A block leaves when it has served as many reads as it has members. A group that reads every message once thus keeps only
-// the blocks that it has begun, and their memory is reused while it is still in the processor's cache.
+// A block leaves when it has served as many reads as it has members. A group that reads every message once thus keeps
+// only the blocks that it has begun, and their memory is reused while it is still in the processor's cache.
 type blockCache struct {
 	maxBytes int
 
@@ -164,8 +164,9 @@ func (r *Reader) TrimCache() {
 	}
 }
 
-// MemberAt returns the record that the member whose row is at a position would have alone, with an empty body. It returns
-// nil if the position is not that of a row. As with HeadAt, no index vouches for the position, and no checksum is verified.
+// MemberAt returns the record that the member whose row is at a position would have alone, with an empty body. It
+// returns nil if the position is not that of a row. As with HeadAt, no index vouches for the position, and no checksum
+// is verified.
 func (r *Reader) MemberAt(position uint64) (record []byte, err error) {
 	log := r.o.Journal.Log()
 	var index [1]byte

@@ -24,8 +24,8 @@ type Located struct {
 const locateBatch = 1024
 
 // Locate returns the messages and the newest copies whose entries point into [from, to), a range within one segment. It
-// reads the index of every queue instead of the log, so it is slow and meant only for damage. It omits what the index has
-// lost, and delayed messages that became visible in a later segment.
+// reads the index of every queue instead of the log, so it is slow and meant only for damage. It omits what the index
+// has lost, and delayed messages that became visible in a later segment.
 func (r *Reader) Locate(from, to uint64) (found []Located, err error) {
 	var queues []Located
 	r.o.Hold(func(tx *journal.Tx) {
@@ -52,8 +52,8 @@ func isMissingEntry(err error) bool {
 	return isHole || isRemoved
 }
 
-// locateInQueue appends the messages of the queue of m. It reads all its entries in the segment, because delayed messages
-// keep entries in order only from one segment to the next.
+// locateInQueue appends the messages of the queue of m. It reads all its entries in the segment, because delayed
+// messages keep entries in order only from one segment to the next.
 func (r *Reader) locateInQueue(found []Located, m Located, from, to uint64, entries []consumequeue.Entry) (_ []Located, err error) {
 	segmentBytes := r.o.Journal.SegmentBytes()
 	base := from - from%segmentBytes

@@ -139,8 +139,8 @@ func (r *Reader) readFor(origin uint64, dst []byte, position uint64) error {
 	return r.Later(err, "position", position)
 }
 
-// restoreAt restores the record that has a message at a position. For a member of a block, only the index can tell where that
-// record begins.
+// restoreAt restores the record that has a message at a position. For a member of a block, only the index can tell
+// where that record begins.
 func (r *Reader) restoreAt(position uint64) error {
 	found, err := r.Locate(position, position+1)
 	if len(found) > 0 {

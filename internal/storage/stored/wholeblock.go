@@ -6,8 +6,8 @@ import (
 	"github.com/leasemq/leasemq/internal/state"
 )
 
-// RecordOrBlock is like Record, but does not expand a member of a block. For such a message, it parses the verified block
-// into block, and returns the header of that block and no Raw.
+// RecordOrBlock is like Record, but does not expand a member of a block. For such a message, it parses the verified
+// block into block, and returns the header of that block and no Raw.
 func (r *Reader) RecordOrBlock(name state.MessageName, known consumequeue.Entry, block *codec.BlockRecord) (Message, error) {
 	return r.read(name, known, func(entry consumequeue.Entry) (Message, error) {
 		if !state.IsMember(entry.Flags) {

@@ -10,8 +10,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// A block of a SEND is stored as one record if none of its members needs a decision of its own. Otherwise its members are
-// decided and stored as single messages, with the same results.
+// A block of a SEND is stored as one record if none of its members needs a decision of its own. Otherwise its members
+// are decided and stored as single messages, with the same results.
 
 // sentBlocks holds the blocks of one SEND.
 type sentBlocks struct {
@@ -56,7 +56,8 @@ func (sd *Sender) readBlocks(o *request.Request, batch *Batch) error {
 	return nil
 }
 
-// storeEntries decides and stores the entries of a request that has a block, and returns how many messages it has stored.
+// storeEntries decides and stores the entries of a request that has a block, and returns how many messages it has
+// stored.
 func (sd *Sender) storeEntries(o *request.Request, batch *Batch, to *destination) (stored uint64) {
 	if !sd.keepsQueueOrder(batch, to) {
 		// The members of the blocks alternate, so each block keeps its bodies, and is decompressed only once.
@@ -89,8 +90,8 @@ func (sd *Sender) storeEntries(o *request.Request, batch *Batch, to *destination
 	return stored
 }
 
-// keepsQueueOrder reports whether each queue gets its messages in the order of their ranks if the entries are stored one
-// after another. That fails if the sender has grouped them for another number of queues.
+// keepsQueueOrder reports whether each queue gets its messages in the order of their ranks if the entries are stored
+// one after another. That fails if the sender has grouped them for another number of queues.
 func (sd *Sender) keepsQueueOrder(batch *Batch, to *destination) bool {
 	if !batch.sent.isGrouped {
 		return true

@@ -70,7 +70,8 @@ func (a Amount) Plus(b Amount) Amount {
 // stateBytes returns the space that the new copies take in the snapshots.
 func (a Amount) stateBytes() int64 { return a.NewCopies * budget.CopyStateBytes }
 
-// weightBytes is CopyBytes, but at least half of stateBytes. Only the members of blocks are small enough for that to matter.
+// weightBytes is CopyBytes, but at least half of stateBytes. Only the members of blocks are small enough for that to
+// matter.
 func (a Amount) weightBytes() int64 { return max(a.CopyBytes, a.stateBytes()/2) }
 
 // Parts is a set of the kinds of data that can outlive their segment.
