@@ -231,6 +231,27 @@ def test_only_a_module_for_another_queue_is_skipped(tmp_path, monkeypatch, caplo
         _tasks.discover()
 
 
+def test_tasks_that_are_imported_lazily_are_found(tmp_path, monkeypatch, caplog):
+    monkeypatch.syspath_prepend(tmp_path)
+    (tmp_path / "store/tasks").mkdir(parents=True)
+    paths = ["store/mail", "store/bills", "store/stock", "store/tasks/nested", "library", "other_library"]
+    for path in paths:
+        (tmp_path / f"{path}.py").write_text("from django.tasks import task\n@task\ndef work(): ...\n")
+    (tmp_path / "store/tasks/more.py").write_text("lazy import other_library")
+    imports = ["from ..mail import work", "import store.bills", "import store.stock", "from . import nested, more"]
+    imports += ["from library import work as of_library", "import optional_dependency"]
+    (tmp_path / "store/tasks/__init__.py").write_text("".join(f"lazy {line}\n" for line in imports))
+    monkeypatch.setattr(_tasks, "_known", {})
+    try:
+        with override_settings(INSTALLED_APPS=[*APPS, "store"]):
+            assert {path.replace("/", ".") + ".work" for path in paths} <= _tasks.discover().keys()
+    finally:
+        for path in [*paths, "store/tasks", "store/tasks/more", "store"]:
+            sys.modules.pop(path.replace("/", "."), None)
+    assert caplog.text.count("skipped") == 1
+    assert "skipped the lazy import of store.tasks:optional_dependency" in caplog.text
+
+
 def test_the_app_of_a_backend_adds_its_hooks_and_handlers(site, sender):
     site.configure(app="worker:app")
     site.project.write("""

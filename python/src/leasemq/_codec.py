@@ -6,6 +6,7 @@ import base64
 import contextlib
 import json
 import typing
+import warnings
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from functools import partial
 from itertools import repeat
@@ -13,10 +14,23 @@ from types import NoneType, UnionType
 from typing import Any, Literal, NotRequired
 
 import pydantic
+import pydantic.warnings
 from pydantic_core import PydanticSerializationError, SchemaSerializer, SchemaValidator, core_schema
 from typing_extensions import TypedDict
 
-from ._compare import MASK, PLAIN, SEQUENCES, Items, describe, error_of, find_changes, find_generated, refuse_unwritable
+from ._compare import (
+    DICTS,
+    MASK,
+    PLAIN,
+    SEQUENCES,
+    Items,
+    describe,
+    error_of,
+    find_changes,
+    find_generated,
+    json_of,
+    refuse_unwritable,
+)
 from ._iterators import IteratorReader, Models, with_item_writers, with_lists_in_unions
 from ._jsonrepair import JsonRepair
 from ._message import to_json
@@ -320,8 +334,10 @@ def _new_adapter(fields: dict[str, Any], config: pydantic.ConfigDict) -> pydanti
     new_class: Any = TypedDict
     new_type: Any = typing.NewType
     try:
-        adapter = pydantic.TypeAdapter(new_type("Fields", new_class("Fields", fields)), config=config)
-        adapter.rebuild(raise_errors=True)
+        # pydantic would warn that extra_items overrides the codec's own configuration.
+        with warnings.catch_warnings(action="ignore", category=pydantic.warnings.TypedDictExtraConfigWarning):
+            adapter = pydantic.TypeAdapter(new_type("Fields", new_class("Fields", fields)), config=config)
+            adapter.rebuild(raise_errors=True)
     except pydantic.PydanticUserError as error:
         problem = error.message.partition(". Set `arbitrary_types_allowed")[0]
         raise TypeError(f"an annotation has no JSON form: {problem}") from None
@@ -374,7 +390,8 @@ def _is_generator(annotation: object) -> bool:
 
 
 def _keeps_unknown_fields(schema: Mapping[str, Any]) -> bool:
-    return bool(schema.get("config", {}).get("extra_fields_behavior") == "allow")
+    """A model says that in its configuration, and a TypedDict with extra_items in its own schema."""
+    return "allow" in (schema.get("extra_behavior"), schema.get("config", {}).get("extra_fields_behavior"))
 
 
 def _with_standard_base64(value: object, encoded: Any, on_base64: Callable[[object], None]) -> Any:
@@ -384,14 +401,15 @@ def _with_standard_base64(value: object, encoded: Any, on_base64: Callable[[obje
     if isinstance(value, bytes | bytearray) and encoded == base64.urlsafe_b64encode(value).decode():
         on_base64(value)
         return base64.b64encode(value).decode() if isinstance(value, bytes) else encoded
-    if isinstance(encoded, dict) and isinstance(value, dict) and len(value) == len(encoded):
+    if isinstance(encoded, dict) and isinstance(value, DICTS) and len(value) == len(encoded):
         if bytes in map(type, value):
             on_base64(value.keys())
         values = map(_with_standard_base64, value.values(), encoded.values(), repeat(on_base64))
         return dict(zip(encoded, values, strict=True))
     if isinstance(encoded, list) and isinstance(value, set | frozenset):  # the two may differ in their order
-        originals = {base64.urlsafe_b64encode(v).decode(): v for v in value if isinstance(v, bytes)}
-        return [_with_standard_base64(originals.get(e), e, on_base64) if isinstance(e, str) else e for e in encoded]
+        originals = {json_of(v): v for v in value if isinstance(v, bytes | tuple | frozendict)}
+        if originals:
+            return [_with_standard_base64(originals.get(json_of(e)), e, on_base64) for e in encoded]
     if isinstance(encoded, list) and isinstance(value, SEQUENCES) and len(value) == len(encoded):
         return list(map(_with_standard_base64, value, encoded, repeat(on_base64)))
     return encoded

@@ -26,13 +26,14 @@ from ._schema import Place
 
 PLAIN = frozenset((str, int, float, bool, NoneType))
 SEQUENCES = (list, tuple, deque)
+DICTS = (dict, frozendict)  # neither is a subclass of the other
 MASK = b"**********"
 _COLLECTIONS = (*SEQUENCES, Set)
 _EXACT = "its annotation must be exact and unambiguous"
 _MAX_SHOWN_ERRORS = 3
 _SCALARS = (str, bytes, Number, date, timedelta, Enum, UUID)
 _SECRETS = (pydantic.Secret, pydantic.SecretStr, pydantic.SecretBytes)
-_json = partial(pydantic_core.to_json, bytes_mode="base64", serialize_unknown=True)
+json_of = partial(pydantic_core.to_json, bytes_mode="base64", serialize_unknown=True)
 
 
 class Items(list[object]):
@@ -120,7 +121,7 @@ def _compare_fields(path: Place, sent: Any, received: Any, exact: bool) -> Itera
     """Compares the fields that both values have. One of the values can be a dict, or have a base class."""
     record = received if _is_record(received) else sent
     old, new = _fields(sent), _fields(received)
-    if old.keys() - new.keys() and (type(sent) is type(received) or (isinstance(sent, dict) and path.has("dict"))):
+    if old.keys() - new.keys() and (type(sent) is type(received) or (isinstance(sent, DICTS) and path.has_dict())):
         yield Change(path)
     for name in () if path.is_within(record) else old:
         if name in new and not _is_plain_and_equal(old[name], new[name]):
@@ -129,7 +130,7 @@ def _compare_fields(path: Place, sent: Any, received: Any, exact: bool) -> Itera
             for change in find_changes(field, old[name], new[name], exact):
                 if renewed and str(change.path) in renewed:
                     change = Change(field, loss=f"{field} would get a new value when it is read; remove init=False")
-                elif change.is_garbled and isinstance(sent, dict):  # it does not fit, but is meant to be converted
+                elif change.is_garbled and isinstance(sent, DICTS):  # it does not fit, but is meant to be converted
                     change = Change(change.path, loss=str(change.error))
                 yield change._replace(may_be_normalized=False) if _may_be_unread(path, record, name) else change
             # Another type is usually harmless, but not if a default, such as None, has replaced the value.
@@ -162,10 +163,10 @@ def _compare_entries(path: Place, sent: Any, received: Any, exact: bool) -> Iter
             yield Change(path, TypeError(f"{path}: an entry would be lost; two keys have the same text in JSON"))
         # pydantic chooses an Iterable from a union without reading its items, so it can choose a smaller TypedDict.
         loses_typed_key = any(key not in received and not path.value(key).is_untyped() for key in sent)
-        fits_larger_member = path.has("dict") or (loses_typed_key and path.is_in_iterable())
+        fits_larger_member = path.has_dict() or (loses_typed_key and path.is_in_iterable())
         if path.has("typed-dict") and path.is_union() and fits_larger_member:
             yield Change(path, ValueError(f"{path} would lose a key by arriving as another member of the union"))
-        is_filtered = not (loses_typed_key or path.has("dict")) if path.is_union() else path.is_in_validator()
+        is_filtered = not (loses_typed_key or path.has_dict()) if path.is_union() else path.is_in_validator()
         yield Change(path, may_be_normalized=not exact and is_filtered)
     for key, new_key in _pair_keys(sent, received):
         if key is not new_key:
@@ -185,7 +186,7 @@ def _compare_items(path: Place, sent: Any, received: Any, exact: bool) -> Iterat
     elif sent != received:
         if exact and set(map(type, sent)) != set(map(type, received)):
             yield Change(path, TypeError(f"{path}: an element would arrive as another type; {_EXACT}"))
-        old, new = ({_json(element): element for element in elements} for elements in (sent, received))
+        old, new = ({json_of(element): element for element in elements} for elements in (sent, received))
         for text, new_text in _pair_keys(old, new):
             yield from find_changes(path.item(None), old[text], new[new_text])
 
@@ -214,8 +215,8 @@ def _loss_of(path: Place, sent: object, received: Any) -> Exception | None:
         )
     if isinstance(sent, re.Pattern) and isinstance(received, re.Pattern) and sent.flags != received.flags:
         return ValueError(f"{path}: JSON does not keep the flags of a pattern; write them into it, as in (?i)")
-    if isinstance(sent, set | frozenset | dict) and type(received) is type(sent) and len(received) < len(sent):
-        key = path.key() if isinstance(sent, dict) else path.item(None)
+    if isinstance(sent, (set, frozenset, *DICTS)) and type(received) is type(sent) and len(received) < len(sent):
+        key = path.key() if isinstance(sent, DICTS) else path.item(None)
         if key.has("float") and any(type(n) is int and abs(n) > 2**53 and n not in received for n in sent):
             return TypeError(f"{path}: an entry would be lost; two numbers round to the same float")
     return None

@@ -12,7 +12,7 @@ from typing import Any, Literal
 import pydantic
 from pydantic_core import PydanticKnownError, SchemaValidator, core_schema
 
-from ._compare import PLAIN, SEQUENCES, Items, Replay, error_of, field_names
+from ._compare import DICTS, PLAIN, SEQUENCES, Items, Replay, error_of, field_names
 from ._schema import Place, Schema, Schemas, rewrite
 
 _LAZY_ITEMS = type(SchemaValidator(core_schema.generator_schema()).validate_python(()))  # pydantic does not export it
@@ -36,10 +36,12 @@ class IteratorReader:
         )
         if not is_iterator and (isinstance(value, pydantic.BaseModel) or dataclasses.is_dataclass(type(value))):
             return value if self._models == "skip" or path.is_within(value) else self._replay_fields(path, value)
-        if isinstance(value, dict):
+        if isinstance(value, DICTS):
             read = {k: self.read(path.value(k), v, kind) for k, v in value.items() if type(v) not in PLAIN}
             if changed := {key: item for key, item in read.items() if item is not value[key]}:
                 value = copy.copy(value)
+                if isinstance(value, frozendict):
+                    return value | changed
                 value.update(changed)
             return value
         if not is_iterator and not isinstance(value, SEQUENCES):

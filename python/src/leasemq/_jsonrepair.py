@@ -85,6 +85,7 @@ class JsonRepair:
             members = {}
             for key, member in value.items():
                 inner = [model[key].schema for model in models if key in model] + _of_any_key(schemas)
+                inner += self._of_extra_key(schemas, key)
                 members[key] = self._map_ambiguous(member, inner, f"{path}{key}.", f)
             return members
         if isinstance(value, list):
@@ -118,8 +119,13 @@ class JsonRepair:
                 continue
             if fields and not of_any_key and not any(key in field.read_as for field in fields):
                 key = next((name for name in fields[0].read_as[:1] if name not in members), key)
-            repaired[key] = self._repair(value, [field.schema for field in fields] + of_any_key, f"{path}{key}.")
+            inner = [field.schema for field in fields] + of_any_key + self._of_extra_key(schemas, key)
+            repaired[key] = self._repair(value, inner, f"{path}{key}.")
         return repaired
+
+    def _of_extra_key(self, schemas: list[Schema], key: str) -> list[Schema]:
+        """Returns the schemas that read a key which is no field, such as the extra_items of a TypedDict."""
+        return [s["extras_schema"] for s in schemas if "extras_schema" in s and key not in self._fields.get(id(s), ())]
 
 
 def _refuse_duration(_: int, path: str) -> float:

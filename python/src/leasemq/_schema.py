@@ -115,6 +115,10 @@ class Place:
         """Reports whether the annotation allows a type of core schema here. That of an Iterable is "generator"."""
         return any(schema["type"] == schema_type for schema in self._schemas())
 
+    def has_dict(self) -> bool:
+        """Reports whether the annotation allows a dict with any keys here."""
+        return self.has("dict") or self.has("frozendict")
+
     def has_type_of(self, value: object) -> bool:
         """Reports whether the annotation names the value here, or its class, or a base of that."""
         members = self._all.members(self._find())

@@ -22,6 +22,7 @@ _PREFIX = b'{"$leasemq":'
 _BARE = (NoneType, bool, int, float)
 _PLAIN = "json"  # the shape of a value that JSON keeps unchanged
 _COLLECTIONS = {kind.__name__: kind for kind in (list, tuple, set, frozenset)}
+_DICTS = {kind.__name__: kind for kind in (dict, frozendict)}
 _SCALARS: dict[type, tuple[Callable[[Any], object], Callable[[Any], object]]] = {
     UUID: (str, UUID),
     Decimal: (str, Decimal),
@@ -70,13 +71,14 @@ def _split(value: Any) -> tuple[object, object]:
         return ["datetime", value.tzinfo.key], value.isoformat()
     if kind in _SCALARS:
         return kind.__name__, _SCALARS[kind][0](value)
-    if kind in _COLLECTIONS.values() or (kind is dict and all(type(key) is str for key in value)):
-        parts = [_split(item) for item in (value.values() if kind is dict else value)]
+    is_dict = kind in _DICTS.values()
+    if kind in _COLLECTIONS.values() or (is_dict and all(type(key) is str for key in value)):
+        parts = [_split(item) for item in (value.values() if is_dict else value)]
         shapes, items = [shape for shape, _ in parts], [item for _, item in parts]
         is_plain = kind in (list, dict) and all(shape == _PLAIN for shape in shapes)
         shape = _PLAIN if is_plain else [kind.__name__, *shapes]
-        return shape, dict(zip(value, items, strict=True)) if kind is dict else items
-    what = "dict whose keys are not str" if kind is dict else kind.__name__
+        return shape, dict(zip(value, items, strict=True)) if is_dict else items
+    what = "dict whose keys are not str" if is_dict else kind.__name__
     raise TypeError(f"the function has no return annotation, which a {what} needs: call it from a def that has one")
 
 
@@ -85,6 +87,6 @@ def _join(shape: Any, value: Any) -> Any:
         return value if shape == _PLAIN else _READERS[shape](value)
     if shape[0] == "datetime":
         return datetime.fromisoformat(value).astimezone(ZoneInfo(shape[1]))
-    if shape[0] == "dict":
-        return dict(zip(value, map(_join, shape[1:], value.values(), strict=True), strict=True))
+    if shape[0] in _DICTS:
+        return _DICTS[shape[0]](zip(value, map(_join, shape[1:], value.values(), strict=True), strict=True))
     return _COLLECTIONS[shape[0]](map(_join, shape[1:], value, strict=True))

@@ -32,6 +32,10 @@ _known: dict[str, Task] = {}
 def discover() -> dict[str, Task]:
     """Imports the module ``tasks`` of each installed app, and returns the tasks of all imported modules by path."""
     import_task_modules()
+    return _of_imported_modules()
+
+
+def _of_imported_modules() -> dict[str, Task]:
     for module in list(sys.modules.values()):
         # Neither vars nor isinstance is used, because both would load lazy objects.
         members = object.__getattribute__(module, "__dict__") if issubclass(type(module), type(sys)) else {}
@@ -43,7 +47,8 @@ def discover() -> dict[str, Task]:
 
 def find(path: str) -> Task | None:
     """Looks a task up. The path comes from a message, so it is never imported."""
-    return _known.get(path) or discover().get(path)
+    # A web process that has the task need not load what the modules import lazily.
+    return _known.get(path) or _of_imported_modules().get(path) or discover().get(path)
 
 
 def result_id(message_id: str, properties: Mapping[str, str] | None) -> str:
