@@ -36,8 +36,8 @@
 // nil slices and maps are sent as empty ones, and that a number in an interface value arrives as a json.Number, with all
 // its digits. In a string, each byte that is not UTF-8 arrives as U+FFFD, so use []byte for binary data. It is an error if
 // that makes two keys of a map equal. Python refuses the number of a time.Duration, so use [Duration] in a task
-// that crosses languages. A result whose type has MarshalJSON but no UnmarshalJSON is stored for other programs, and
-// [Job.Wait] fails if it would misread that result.
+// that crosses languages. A result whose type has a method to encode it, such as MarshalJSON or MarshalJSONTo, but none
+// to decode it, is stored for other programs, and [Job.Wait] fails if it would misread that result.
 //
 // # Deployments
 //

@@ -3,7 +3,6 @@ package taskjson
 import (
 	"bytes"
 	"cmp"
-	"encoding"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -111,8 +110,12 @@ func (c *fieldChanges) find(saved any, t reflect.Type, path string) {
 }
 
 func (c *fieldChanges) findInStruct(members map[string]any, t reflect.Type, path string) {
-	keys, known := slices.Sorted(maps.Keys(members)), map[string]bool{}
+	keys, known, keepsOthers := slices.Sorted(maps.Keys(members)), map[string]bool{}, false
 	for _, f := range jsonFields(t, map[reflect.Type]bool{}) {
+		if hasEmbedOption(f) { // a map or a jsontext.Value, which keeps all other members
+			keepsOthers = true
+			continue
+		}
 		key := f.Name
 		if i := slices.IndexFunc(keys, func(k string) bool { return strings.EqualFold(k, key) }); i >= 0 && !slices.Contains(keys, key) {
 			key = keys[i]
@@ -128,7 +131,7 @@ func (c *fieldChanges) findInStruct(members map[string]any, t reflect.Type, path
 	for _, key := range keys {
 		place := path + "." + key
 		isNoted := func(x removedField) bool { return x.path == place && (x.value != nil || members[key] == nil) }
-		if !known[key] && !slices.ContainsFunc(c.removed, isNoted) {
+		if !known[key] && !keepsOthers && !slices.ContainsFunc(c.removed, isNoted) {
 			c.removed = append(c.removed, removedField{place, members[key]})
 		}
 	}
@@ -143,7 +146,7 @@ func jsonFields(t reflect.Type, seen map[reflect.Type]bool) (fields []reflect.St
 		if inner.Kind() == reflect.Pointer {
 			inner = inner.Elem()
 		}
-		if !f.Anonymous || name != "" || inner.Kind() != reflect.Struct {
+		if !f.Anonymous && !hasEmbedOption(f) || name != "" || inner.Kind() != reflect.Struct {
 			f.Name = cmp.Or(name, f.Name)
 			fields = append(fields, f)
 		} else if !seen[inner] {
@@ -158,10 +161,7 @@ func jsonFields(t reflect.Type, seen map[reflect.Type]bool) (fields []reflect.St
 	return fields
 }
 
-func decodesItself(t reflect.Type) bool {
-	p := reflect.PointerTo(t)
-	return p.Implements(reflect.TypeFor[json.Unmarshaler]()) || p.Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
-}
+func hasEmbedOption(f reflect.StructField) bool { return f.Tag.Get("json") == ",embed" }
 
 // EncodeStepValue refuses a value whose JSON would not decode to the same value.
 func EncodeStepValue[T any](value T) ([]byte, error) {

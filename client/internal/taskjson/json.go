@@ -4,7 +4,6 @@ package taskjson
 
 import (
 	"bytes"
-	"encoding"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -196,9 +195,4 @@ func fillNils(v reflect.Value, depth int) {
 			fillNils(v.Index(i), depth)
 		}
 	}
-}
-
-func encodesItself(t reflect.Type) bool {
-	p := reflect.PointerTo(t)
-	return p.Implements(reflect.TypeFor[json.Marshaler]()) || p.Implements(reflect.TypeFor[encoding.TextMarshaler]())
 }

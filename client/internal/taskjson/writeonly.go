@@ -12,8 +12,8 @@ import (
 	"github.com/leasemq/leasemq/internal/text/jsonvalue"
 )
 
-// This file handles write-only types, which have MarshalJSON or MarshalText but no method to decode. Their JSON is meant
-// for other programs, so a result with such a type is stored, and only a Go program that would misread it gets an error.
+// This file handles write-only types, which have a method to encode but none to decode. Their JSON is meant for other
+// programs, so a result with such a type is stored, and only a Go program that would misread it gets an error.
 
 var writeOnlyParts sync.Map // from reflect.Type to bool
 
@@ -71,8 +71,17 @@ func checkReadable(stored any, t reflect.Type, path string) error {
 	case t.Kind() == reflect.Pointer:
 		return checkReadable(stored, t.Elem(), path)
 	case t.Kind() == reflect.Struct:
-		for _, f := range jsonFields(t, map[reflect.Type]bool{}) {
-			if err := checkReadable(members[f.Name], f.Type, path+"."+f.Name); err != nil {
+		fields := jsonFields(t, map[reflect.Type]bool{})
+		for _, f := range fields {
+			member := members[f.Name]
+			if hasEmbedOption(f) {
+				others := maps.Clone(members)
+				for _, named := range fields {
+					delete(others, named.Name)
+				}
+				member = others
+			}
+			if err := checkReadable(member, f.Type, path+"."+f.Name); err != nil {
 				return err
 			}
 		}
