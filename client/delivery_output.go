@@ -18,6 +18,8 @@ import (
 //
 // When output is cut, by its own limit or by the broker's, each further Emit sends a marker: an entry without data at
 // cutOffset. The broker refuses it, but counts it as progress and tells the readers about the cut.
+//
+// When the handler's side takes output back, the output gets a new revision, which the client sends from its first byte.
 
 const cutOffset = MaxOutputBytes + 1
 
@@ -41,20 +43,39 @@ func (d *Delivery) Emit(data []byte) error {
 	if len(data) == 0 {
 		return nil
 	}
-	// The data is added before the lease is looked up, so that a reclaim in between sends it.
-	r, held, reclaimable := d.ensureReply(), d, false
+	r := d.ensureReply()
 	tooLarge := r.addOutput(data)
+	return d.unlessBatchContinues(cmp.Or(tooLarge, d.publishOutput(r)))
+}
+
+// restartOutput takes back all output of this attempt. Its readers get Chunk.Restarted.
+func (d *Delivery) restartOutput() {
+	r := d.ensureReply()
+	r.mu.Lock()
+	hasOutput := r.produced > 0
+	if hasOutput {
+		r.reviseOutput(nil, false)
+	}
+	r.mu.Unlock()
+	if hasOutput {
+		_ = d.publishOutput(r) // the next Emit reports an error
+	}
+}
+
+// publishOutput has a change of the output sent. It follows the change, so that a reclaim in between sends that.
+func (d *Delivery) publishOutput(r *reply) error {
+	held, reclaimable := d, false
 	if d.run != nil {
 		held, reclaimable = d.run.noteOutput(d)
 	}
 	if held.session == nil {
-		return tooLarge
+		return nil
 	}
 	err := held.session.sendOutput(held, r)
 	if err != nil && reclaimable && held.session.Err() != nil {
-		err = nil // the next session sends the output, or the handler's context is cancelled
+		return nil // the next session sends the output, or the handler's context is cancelled
 	}
-	return d.unlessBatchContinues(cmp.Or(tooLarge, err))
+	return err
 }
 
 // noteOutput records progress of the handler of d without changing its note. It returns the message's current lease, and
@@ -84,17 +105,30 @@ func (r *reply) addOutput(data []byte) error {
 	return nil
 }
 
-func (r *reply) outputSoFar() []byte {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.output
+// reviseOutput replaces the output. If no revision is left, it cuts the output instead, and returns false. The caller
+// holds r.mu.
+func (r *reply) reviseOutput(output []byte, isCut bool) bool {
+	isPossible := r.revision < protocol.MaxOutputRevision
+	if isPossible {
+		r.output, r.produced, r.revision = output, len(output), r.revision+1
+	}
+	if isCut || !isPossible {
+		r.produced = MaxOutputBytes + 1
+	}
+	return isPossible
 }
 
-// producedBytes returns how much output the handler has produced, or MaxOutputBytes+1 if that is more.
-func (r *reply) producedBytes() int {
+// outputState is the output of a reply at one moment.
+type outputState struct {
+	data     []byte
+	revision uint32
+	isCut    bool
+}
+
+func (r *reply) outputState() outputState {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.produced
+	return outputState{r.output, r.revision, r.produced > MaxOutputBytes}
 }
 
 // outputSender sends the output of a session's leases. Session.mu guards it. Its goroutine runs only while there is
@@ -111,49 +145,76 @@ type outputSender struct {
 type outputStream struct {
 	reply   *reply
 	receipt []byte // a copy, because the memory of a delivery may be reused while a request is built
-	sent    int    // how many bytes the broker had at its latest answer
 	err     error  // why nothing more is sent
 	queued  bool
 	flushed chan struct{} // if not nil, it is closed when the broker has confirmed everything, or err is set
+	revisionStream
+}
 
-	noRoom    error // the broker's refusal for lack of room, or nil
-	roomBytes int   // with noRoom: how many bytes the broker has accepted
+// revisionStream is what has been sent of one revision of an output.
+type revisionStream struct {
+	outputState     // as of the latest refresh
+	sent        int // how many bytes the broker had at its latest answer
+
+	isRefused bool  // the broker takes no more bytes
+	noRoom    error // with isRefused: the refusal, if it was for lack of room
+	roomBytes int   // with isRefused: how many bytes the broker has accepted
+	isAsked   bool  // the broker has got an entry
 	marked    bool  // the marker was sent after the latest Emit, and after the broker last lost output
 	mayBeLost bool  // the broker has restarted, and must say how much it has before it gets the marker
 }
 
-// output returns the bytes that the broker should have.
-func (x *outputStream) output() []byte {
-	data := x.reply.outputSoFar()
-	if x.noRoom != nil {
-		return data[:min(len(data), x.roomBytes)]
+// refresh reads the reply's output. It must not be called between nextEntry and accept.
+func (x *outputStream) refresh() {
+	now := x.reply.outputState()
+	if now.revision != x.revision {
+		x.revisionStream = revisionStream{}
 	}
-	return data
+	x.outputState = now
 }
 
-func (x *outputStream) needsMarker() bool {
-	return !x.marked && (x.noRoom != nil || x.reply.producedBytes() > MaxOutputBytes)
+// output returns the bytes that the broker should have.
+func (x *outputStream) output() []byte {
+	if x.isRefused {
+		return x.data[:min(len(x.data), x.roomBytes)]
+	}
+	return x.data
+}
+
+func (x *outputStream) needsMarker() bool { return !x.marked && (x.isRefused || x.isCut) }
+
+// isBehind reports whether the broker lacks a change of the output. It calls refresh.
+func (x *outputStream) isBehind() bool {
+	x.refresh()
+	return !x.isAsked || x.sent < len(x.output()) || x.needsMarker()
 }
 
 // nextEntry returns the entry for the next request, with at most room bytes of data.
 func (x *outputStream) nextEntry(room int) protocol.OutputEntry {
-	// The cut is read first, because the output no longer grows after it.
-	needsMarker := x.needsMarker()
+	x.refresh()
+	x.isAsked = true
+	entry := protocol.OutputEntry{Offset: x.revision << protocol.OutputRevisionShift, Receipt: x.receipt}
 	data := x.output()[x.sent:]
-	if needsMarker && len(data) == 0 && !x.mayBeLost {
+	if x.needsMarker() && len(data) == 0 && !x.mayBeLost {
 		x.marked = true
-		return protocol.OutputEntry{Offset: cutOffset, Receipt: x.receipt}
+		entry.Offset += cutOffset
+		return entry
 	}
 	x.mayBeLost = false
-	return protocol.OutputEntry{Offset: uint32(x.sent), Receipt: x.receipt, Data: data[:min(len(data), room)]}
+	entry.Offset += uint32(x.sent)
+	entry.Data = data[:min(len(data), room)]
+	return entry
 }
 
 // accept handles the broker's result for entry. It reports whether the broker has lost output.
 func (x *outputStream) accept(entry *protocol.OutputEntry, r *protocol.OutputResult) (lost bool) {
+	isMarker := entry.Offset == x.revision<<protocol.OutputRevisionShift+cutOffset
 	switch {
 	case r.Status == protocol.LimitExceeded:
-		x.noRoom, x.roomBytes = outputRefusal(r), int(r.Length)
-	case r.Status == protocol.OK, r.Status == protocol.TooLarge && entry.Offset == cutOffset:
+		x.isRefused, x.noRoom, x.roomBytes = true, outputRefusal(r), int(r.Length)
+	case r.Status == protocol.OK, r.Status == protocol.TooLarge && isMarker:
+	case r.Status == protocol.TooLarge && x.revision > 0: // a broker of 0.12 has cut the output instead of replacing it
+		x.isRefused, x.roomBytes = true, 0
 	default:
 		x.err = outputRefusal(r)
 		return false
@@ -185,6 +246,9 @@ func (s *Session) sendOutput(d *Delivery, r *reply) error {
 	}
 	s.progressAt, x.marked = time.Now(), false
 	s.queueOutput(x)
+	if x.revision != r.outputState().revision { // the new revision may fit
+		return x.err
+	}
 	return cmp.Or(x.err, x.noRoom)
 }
 
@@ -198,7 +262,7 @@ func (s *Session) pruneOutputs() {
 	}
 	limit := time.Now().Add(-time.Minute)
 	maps.DeleteFunc(o.streams, func(d *Delivery, x *outputStream) bool {
-		return d.end().Before(limit) && (x.err != nil || x.sent == len(x.output()))
+		return d.end().Before(limit) && (x.err != nil || !x.queued && x.sent == len(x.output()))
 	})
 	o.pruneAt = 2 * len(o.streams)
 }
@@ -240,7 +304,7 @@ func (s *Session) resendOutputs() {
 func (d *Delivery) inheritReply(former *Delivery) {
 	r := former.ensureReply()
 	d.reply.Store(r)
-	if r.producedBytes() > 0 {
+	if now := r.outputState(); len(now.data) > 0 || now.isCut {
 		_ = d.session.sendOutput(d, r) // the next Emit reports an error
 	}
 }
@@ -348,7 +412,7 @@ func (s *Session) noteOutputs(request *protocol.OutputRequest, streams []*output
 			x.err = err
 		default:
 			lost := x.accept(&request.Entries[i], &answer.Results[i])
-			if x.err == nil && (x.sent < len(x.output()) || x.needsMarker()) {
+			if x.err == nil && x.isBehind() {
 				s.queueOutput(x)
 				behind = behind || x.flushed != nil || lost
 			}

@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 func TestAReaderLearnsOfACutAtOnceAndOnlyOnce(t *testing.T) {
@@ -37,6 +39,57 @@ func TestAReaderLearnsOfACutAtOnceAndOnlyOnce(t *testing.T) {
 		synctest.Wait()
 		if chunk := <-chunks; !chunk.Cut || len(chunk.Data) > 0 || len(chunks) > 0 {
 			t.Errorf("%+v, and %d more", chunk, len(chunks))
+		}
+	})
+}
+
+func TestOutputThatIsTakenBackRestartsItsReaders(t *testing.T) {
+	withClient(t, func(t *testing.T, h *house, c *client.Client) {
+		job := sendJob(t, c, client.Message{})
+		s, d := popJob(t, c, "g")
+		reader := follow(t, c, job)
+		mustSucceed(t, d.Emit([]byte("wrong")))
+		reader.shows(t, "wrong", 0)
+		_ = d.Emit(make([]byte, client.MaxOutputBytes)) // the restart also takes the cut back
+		clienthook.Of(d).RestartOutput()
+		reader.shows(t, "", 1)
+		mustSucceed(t, d.Emit([]byte("right")))
+		reader.shows(t, "right", 1)
+		ackWith(t, s, d, "")
+		if end := reader.endsAs(t, client.EndingDone); end.OutputIncomplete {
+			t.Error("the output is incomplete")
+		}
+
+		stale := client.OutputPosition{Token: d.Token, Offset: uint32(len("wrong"))}
+		resume := func() (chunks []client.Chunk, isIncomplete bool) {
+			end, err := c.FollowFrom(t.Context(), job, stale, func(chunk client.Chunk) error {
+				chunks = append(chunks, chunk)
+				return nil
+			})
+			mustSucceed(t, err)
+			return chunks, end.OutputIncomplete
+		}
+		if chunks, isIncomplete := resume(); len(chunks) != 1 || !chunks[0].Restarted || isIncomplete {
+			t.Errorf("a reader that reconnects gets %+v, incomplete: %t", chunks, isIncomplete)
+		}
+		time.Sleep(2 * time.Minute)
+		if _, isIncomplete := resume(); !isIncomplete {
+			t.Error("a reader keeps the wrong text after the output was freed, and is not told")
+		}
+	})
+}
+
+func TestOutputThatIsTakenBackTooOftenIsCut(t *testing.T) {
+	withClient(t, func(t *testing.T, h *house, c *client.Client) {
+		job := sendJob(t, c, client.Message{})
+		s, d := popJob(t, c, "g")
+		for range protocol.MaxOutputRevision + 1 {
+			mustSucceed(t, d.Emit([]byte("x")))
+			clienthook.Of(d).RestartOutput()
+		}
+		ackWith(t, s, d, "")
+		if view, err := c.InspectJob(t.Context(), job); err != nil || !view.OutputCut || !view.OutputIncomplete {
+			t.Errorf("%+v, %v", view, err)
 		}
 	})
 }

@@ -43,3 +43,18 @@ func TestLostOutputIsSentAgainBeforeTheMarker(t *testing.T) {
 		})
 	}
 }
+
+func TestABrokerWithoutRevisionsCutsTheOutputAndFailsNoEmit(t *testing.T) {
+	x := &outputStream{reply: new(reply)}
+	x.reply.reviseOutput([]byte("again"), false)
+	for range 2 { // the data, and then the marker
+		entry := x.nextEntry(100)
+		if entry.Offset <= MaxOutputBytes {
+			t.Fatalf("a broker of 0.12 would append %q at %d", entry.Data, entry.Offset)
+		}
+		x.accept(&entry, &protocol.OutputResult{Status: protocol.TooLarge, Length: 3})
+	}
+	if x.err != nil || x.noRoom != nil || x.isBehind() {
+		t.Errorf("the stream has not come to rest: %+v", x)
+	}
+}

@@ -22,7 +22,8 @@ type reply struct {
 	kind     protocol.ResultKind
 	result   []byte // the data, or why it was discarded; replaced, but never changed
 	origin   []byte // the encoded protocol.Origin of the result, or nil
-	output   []byte // only grows
+	output   []byte // only grows, until reviseOutput replaces it
+	revision uint32 // counts those replacements
 	produced int    // the length of output, plus the bytes that Emit has refused
 	forced   error  // see Delivery.forceOutcome
 

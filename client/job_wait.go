@@ -81,7 +81,8 @@ type JobEnd struct {
 type Chunk struct {
 	// Data continues the earlier chunks. It may end within a UTF-8 character, and belongs to the caller.
 	Data []byte
-	// Restarted means that a new attempt has started, so the caller must discard the earlier chunks. Data may be empty.
+	// Restarted means that the output starts again, as in a new attempt, so the caller must discard the earlier chunks.
+	// Data may be empty.
 	Restarted bool
 	// Start is the position of the first byte of Data.
 	Start OutputPosition
@@ -92,8 +93,8 @@ type Chunk struct {
 
 // OutputPosition is a place in a job's output. The zero value is the beginning.
 type OutputPosition struct {
-	Token  uint64 // the fencing token of the attempt
-	Offset uint32 // bytes from the beginning of the attempt's output
+	Token  uint64 // changes whenever the output starts again
+	Offset uint32 // bytes from the beginning of that output
 }
 
 // JobHoldup says what keeps an open job from starting. JobView.HoldupCause names the reasons that have no constant here.
@@ -197,8 +198,8 @@ func (c *Client) Follow(ctx context.Context, job JobRef, onChunk func(Chunk) err
 	return c.FollowFrom(ctx, job, OutputPosition{}, onChunk)
 }
 
-// FollowFrom is like Follow, for a caller that already has the output up to from (see Chunk.Start). If another attempt
-// has started since then, the first chunk has Restarted set.
+// FollowFrom is like Follow, for a caller that already has the output up to from (see Chunk.Start). If the output
+// has started again since then, the first chunk has Restarted set.
 func (c *Client) FollowFrom(ctx context.Context, job JobRef, from OutputPosition, onChunk func(Chunk) error) (JobEnd, error) {
 	job, err := c.resolveOutboxKey(ctx, job, lookToWaitFor)
 	if err != nil {

@@ -84,10 +84,18 @@ type OutputRequest struct {
 //
 //wire:layout Offset Receipt Data:long
 type OutputEntry struct {
-	Offset  uint32 // of the first byte of Data in the lease's output
+	Offset  uint32 // of the first byte of Data in the lease's output; see also OutputRevisionShift
 	Receipt []byte
 	Data    []byte
 }
+
+const (
+	// OutputRevisionShift is the position of the revision in OutputEntry.Offset, from version 3 of the protocol on. A
+	// higher revision replaces the lease's output. An older broker takes it for an excess, and cuts the output.
+	OutputRevisionShift = 21
+	// MaxOutputRevision is how often the output of one lease can be replaced.
+	MaxOutputRevision = 1<<(32-OutputRevisionShift) - 1
+)
 
 // OutputAnswer has one result for each entry of an OutputRequest.
 //

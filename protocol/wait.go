@@ -17,8 +17,8 @@ type WaitRequest struct {
 	Group     string // may be empty unless several groups read the topic
 	AwaitMs   uint32 // at most MaxWaitMs; 0 answers at once
 
-	// Follow asks for the job's output. Token and Offset are the reader's place in it: the fencing token of an attempt,
-	// and the number of bytes of that attempt that the reader has.
+	// Follow asks for the job's output. Token and Offset are the reader's place in it: the token of an earlier answer,
+	// and the number of bytes that the reader has got with that token.
 	Follow bool
 	Token  uint64
 	Offset uint32
@@ -75,7 +75,7 @@ type WaitAnswer struct {
 	Handle           uint64 // with JobDelayed: the handle for the next request
 	Attempt          uint32 // deliveries so far; 0 if there was none, or if the broker does not know
 
-	// Output starts at the place Token and Offset. If Token is not that of the request, a new attempt has started.
+	// Output starts at the place Token and Offset. If Token is not that of the request, the output starts again.
 	Token  uint64
 	Offset uint32
 

@@ -139,6 +139,7 @@ type report struct {
 	IgnoreRetries  bool             `json:"ignore_retries"`
 	Note           string           `json:"note"`
 	BatchContinues bool             `json:"batch_continues"`
+	Restart        anyText          `json:"restart"`
 	Data           string           `json:"data"`
 	DataBase64     []byte           `json:"data_base64"`
 	Concurrency    int              `json:"concurrency"`

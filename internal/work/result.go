@@ -39,6 +39,9 @@ func (r *runner) discardResult(l *lease, reason string) {
 
 // emit appends the data of an output line to the job's output.
 func (r *runner) emit(l *lease, line *report) {
+	if string(line.Restart) == "true" {
+		clienthook.Of(l.Delivery).RestartOutput()
+	}
 	data := line.data()
 	if line.longData { // the client must see the excess, to refuse later output and to tell the readers
 		data = make([]byte, client.MaxOutputBytes+1)

@@ -277,24 +277,49 @@ def test_output_appears_once_when_a_batch_is_repeated(project, sender, flags):
     *good, bad = sender.send_batch("t", [leasemq.Message(body, key="one queue") for body in ("a", "b", "bad")])
     project.drain(*flags)
     for name, sent in zip("ab", good, strict=True):
-        assert "".join(chunk.text for chunk in sender.follow(sent)) == f"{name} in 2"
+        assert "".join(chunk.text for chunk in sender.follow(sent)) == f"{name} in 1"
     assert "bad input" in sender.status(bad).error
 
 
-def test_a_job_that_was_released_before_gets_its_output_when_its_batch_ends():
+def test_a_batch_that_is_delivered_again_streams_its_output_and_restarts_it_after_an_exception(project, sender):
+    project.group("--max-failures", "1")
+    project.write("""
+        @app.batch_handler("t", group="g", size=2, wait="1h")
+        def handle(jobs):
+            if jobs[0].attempt == 1:
+                raise leasemq.Postpone(0)
+            for job in jobs:
+                job.emit(f"one of {len(jobs)}")
+            while not os.path.exists("continue"):
+                time.sleep(0.01)
+            if len(jobs) > 1:
+                raise ValueError("too many")
+    """)
+    sent, _ = sender.send_batch("t", [leasemq.Message(body, key="one queue") for body in "ab"])
+    project.start()
+    chunks = sender.follow(sent, timeout=PATIENCE)
+    text = next(chunks).text
+    assert text == "one of 2"
+    (project.directory / "continue").touch()
+    for chunk in chunks:
+        text = chunk.text if chunk.restarted else text + chunk.text
+    assert (text, sender.status(sent).attempt) == ("one of 1", 2)
+
+
+def test_the_output_of_a_failed_batch_restarts_in_a_test_too():
     app = leasemq.App()
 
     @app.batch_handler("t", group="g", size=2)
     def handle(jobs):
         for job in jobs:
-            job.emit(f"attempt {job.attempt};")
-        if jobs[0].attempt == 1:
-            raise ValueError("only once")
+            job.emit(f"one of {len(jobs)} in attempt {job.attempt}")
+        if len(jobs) > 1:
+            raise ValueError("too many")
 
     with inline(app, raise_errors=False) as queue:
         sent = app.send_batch("t", ["a", "b"])
         queue.drain()
-        assert [[chunk.text for chunk in app.follow(job)] for job in sent] == [["attempt 2;"]] * 2
+        assert [[chunk.text for chunk in app.follow(job)] for job in sent] == [["one of 1 in attempt 1"]] * 2
 
 
 def run_sorted(entries_of, result=False):

@@ -26,6 +26,9 @@ TESTS_OF_CHANGED_BEHAVIOR = [
     "test_wire.py::test_hello",
     # It drives the private has_tag, which now goes on to ask for the origin of the result.
     "test_wire.py::test_a_search_that_the_broker_gives_up_leaves_the_task_unchecked",
+    # The jobs of a failed batch run alone in the same attempt, also if they have emitted output.
+    "test_batch.py::test_output_appears_once_when_a_batch_is_repeated",
+    "test_batch.py::test_a_job_that_was_released_before_gets_its_output_when_its_batch_ends",
 ]
 """The tests of the release that this package fails on purpose."""
 

@@ -58,7 +58,8 @@ func (ls *leases) finish(
 		return false
 	}
 	rec := codec.TimedResult{Result: resultOf(r, lostGrant)}
-	rec.Kind, rec.OutputBytes, rec.Data = codec.ResultKind(x.ResultKind), x.OutputBytes, x.Result
+	rec.Kind, rec.Data = codec.ResultKind(x.ResultKind), x.Result
+	rec.OutputBytes = ls.waits.OutputBytesToRecord(r, x.OutputBytes)
 	if rec.Kind == codec.ResultStored {
 		if why := ls.whyNotStored(r, x.Result); why != "" {
 			rec.Kind, rec.Data, discarded = codec.ResultLost, []byte(why), true
@@ -177,7 +178,7 @@ func (ls *leases) output(o *Request) {
 			v := ls.State.Leases.CheckHeld(&t.receipt)
 			if res = ls.settleResult(&v); v.Apply {
 				ls.stalls.markProgress(s.Slot, ls.Lease.Now())
-				a.Results[i] = ls.waits.AddOutput(&t.receipt, &r.Entries[i])
+				a.Results[i] = ls.waits.AddOutput(&t.receipt, &r.Entries[i], o.Version)
 				continue
 			}
 		}

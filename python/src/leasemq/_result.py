@@ -53,7 +53,7 @@ class Chunk:
     text: str
     """The data as UTF-8. A character that is divided between chunks is in the text of the last."""
     restarted: bool = False
-    """A new attempt has started, and this chunk is the start of its output. Discard all earlier chunks."""
+    """The output starts again with this chunk, as in a new attempt. Discard all earlier chunks."""
     cut: bool = False
     """The attempt has produced more than the broker keeps, so its output ends with this chunk. The job goes on."""
 

@@ -32,6 +32,8 @@ type draft struct {
 	gate    uint64
 	// staleToken is the newest token of the job's runs before a reset, if the job has run again since.
 	staleToken uint64
+	// outputToken is the fencing token of the attempt whose output the reader gets from memory, or 0.
+	outputToken uint64
 }
 
 // look reads the state of the job of w, and parks w if there is nothing to report yet. It takes the lock.
@@ -331,22 +333,23 @@ func (ws *Waits) ranAgain(w *wait, sub *lease.Sub, l *lease.Look) bool {
 // addOutput adds the output beyond the reader's place, which is in d. token is the job's latest fencing token, or 0.
 func (d *draft) addOutput(out *output, token uint64) {
 	d.startAttempt(token)
-	if out != nil {
-		d.startAttempt(out.token)
+	if out != nil && d.Token != out.stream && !isLater(d.Token, out.token) {
+		d.Token, d.Offset = out.stream, 0
 	}
-	hasOutput := out != nil && out.token == d.Token
-	d.OutputCut = hasOutput && out.cut
-	if hasOutput && int(d.Offset) < len(out.data) {
+	if out == nil || out.stream != d.Token {
+		d.OutputIncomplete = d.State == protocol.JobEnded && d.Offset > 0
+		return
+	}
+	d.outputToken, d.OutputCut = out.token, out.cut
+	if int(d.Offset) < len(out.data) {
 		d.Output = out.data[d.Offset:] // the bytes never change, so a worker can read them without the lock
 	}
-	if d.State == protocol.JobEnded {
-		d.OutputIncomplete = hasOutput && int(d.Offset)+len(d.Output) < out.produced || !hasOutput && d.Offset > 0
-	}
+	d.OutputIncomplete = d.State == protocol.JobEnded && int(d.Offset)+len(d.Output) != out.produced
 }
 
 // startAttempt moves the reader to the start of an attempt's output, if that attempt is newer than the reader's.
 func (d *draft) startAttempt(token uint64) {
-	if token > d.Token {
+	if isLater(token, d.Token) {
 		d.Token, d.Offset, d.Output = token, 0, nil
 	}
 }

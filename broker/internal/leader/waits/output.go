@@ -29,7 +29,11 @@ type output struct {
 	queue  uint16
 	offset uint64
 	token  uint64
-	data   []byte // only grows
+	// revision counts how often the attempt has replaced its output.
+	revision uint32
+	// stream is the token that readers see. The data of a stream only grows.
+	stream uint64
+	data   []byte
 
 	// produced is how many bytes the handler is known to have produced, including those that were refused.
 	produced int
@@ -70,7 +74,7 @@ func (s *outputs) open(r *lease.Receipt, nowMs int64, limit int) *output {
 		s.lostToken = max(s.lostToken, r.Token)
 		return nil
 	}
-	o = &output{outputKey: key, queue: r.Queue, offset: r.Offset, token: r.Token}
+	o = &output{outputKey: key, queue: r.Queue, offset: r.Offset, token: r.Token, stream: r.Token}
 	s.byJob[key] = o
 	s.bytes += o.bytes()
 	s.enlist(o, false, nowMs)
@@ -89,6 +93,24 @@ func (s *outputs) add(o *output, data []byte, limit int) bool {
 	}
 	o.data = append(o.data, data...)
 	return true
+}
+
+// restart begins a new stream with the first n bytes of o, so that its readers start again.
+func (s *outputs) restart(o *output, n int) {
+	s.bytes -= o.bytes()
+	o.stream, o.data = streamOf(o.token, o.revision), append([]byte(nil), o.data[:n]...)
+	s.bytes += o.bytes()
+}
+
+// leaseBits is how many bits of a stream's token are those of its lease. The revision changes the bits above them.
+const leaseBits = 52
+
+func streamOf(token uint64, revision uint32) uint64 { return token ^ uint64(revision)<<leaseBits }
+
+// isLater reports whether stream a belongs to a later lease than stream b. A fencing token is also the first stream of
+// its lease, and 0 precedes all leases.
+func isLater(a, b uint64) bool {
+	return a != 0 && (b == 0 || int64((a-b)<<(64-leaseBits)) > 0) // the difference is right even if the bits have wrapped
 }
 
 // makeRoom frees the oldest output of ended attempts until n more bytes fit within limit, and reports whether they do.
@@ -154,19 +176,33 @@ func (ws *Waits) isLeased(o *output) bool {
 	return ok && granted.Token == o.token
 }
 
-// AddOutput adds an entry of an OUTPUT request to the output of the lease of r, which must be current.
-func (ws *Waits) AddOutput(r *lease.Receipt, x *protocol.OutputEntry) protocol.OutputResult {
+// AddOutput adds an entry of an OUTPUT request to the output of the lease of r, which must be current. version
+// is that of the connection.
+func (ws *Waits) AddOutput(r *lease.Receipt, x *protocol.OutputEntry, version uint8) protocol.OutputResult {
 	o := ws.outputs.open(r, ws.Lease.Now(), ws.Limits.OutputBytes)
 	if o == nil {
 		return ws.refuseOutput(protocol.LimitExceeded, 0)
 	}
-	has, end := len(o.data), int(x.Offset)+len(x.Data)
+	var revision uint32
+	if version >= 3 {
+		revision = x.Offset >> protocol.OutputRevisionShift
+	}
+	if revision < o.revision { // a lost connection has delayed it
+		return protocol.OutputResult{}
+	}
+	if revision > o.revision {
+		o.revision, o.produced, o.cut = revision, 0, false
+		ws.outputs.restart(o, 0)
+		ws.wakeJob(jobKey{r.Sub, r.Queue, r.Offset}, true)
+	}
+	offset := int(x.Offset - revision<<protocol.OutputRevisionShift)
+	has, end := len(o.data), offset+len(x.Data)
 	o.produced = max(o.produced, end)
 	switch {
 	case end > protocol.MaxOutputBytes:
 		return ws.cutOutput(o, protocol.TooLarge)
-	case end <= has || int(x.Offset) > has:
-	case !ws.outputs.add(o, x.Data[has-int(x.Offset):], ws.Limits.OutputBytes):
+	case end <= has || offset > has:
+	case !ws.outputs.add(o, x.Data[has-offset:], ws.Limits.OutputBytes):
 		return ws.cutOutput(o, protocol.LimitExceeded)
 	default:
 		ws.wakeJob(jobKey{r.Sub, r.Queue, r.Offset}, true)
@@ -190,6 +226,16 @@ func (ws *Waits) refuseOutput(status protocol.Status, length int) protocol.Outpu
 		ws.WarnLimit("output", node.AtLimit("the output of running jobs is refused", "output", ws.Limits.OutputBytes))
 	}
 	return protocol.OutputResult{Status: status, Length: uint32(length)}
+}
+
+// OutputBytesToRecord returns the length of output for the record that acks the lease of r, whose handler has produced
+// outputBytes. Once the output is freed, only a reader that has exactly that length counts as complete.
+func (ws *Waits) OutputBytesToRecord(r *lease.Receipt, outputBytes uint32) uint32 {
+	o := ws.outputs.byJob[outputKey{r.Sub, r.ID}]
+	if o != nil && o.token == r.Token && o.revision > 0 && outputBytes > 0 { // a replaced output may have had that length
+		return protocol.MaxOutputBytes + 1
+	}
+	return outputBytes
 }
 
 // EndAttempt notes that the lease of r was acked after its handler had produced outputBytes of output. lostResult says

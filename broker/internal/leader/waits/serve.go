@@ -153,9 +153,9 @@ func (ws *Waits) complete(w *wait, d *draft) error {
 			break
 		}
 		d.EndedMs, d.RanMs, d.Consumer = uint64(ws.Delay.ShownMs(r.EndedMs)), r.RanMs, string(r.Consumer)
-		if w.args.Follow {
+		if w.args.Follow && d.outputToken != r.Token {
 			d.startAttempt(r.Token)
-			d.OutputIncomplete = int(d.Offset)+len(d.Output) < int(r.OutputBytes)
+			d.OutputIncomplete = int(d.Offset)+len(d.Output) != int(r.OutputBytes)
 		}
 	case d.result.Kind == codec.ResultNone:
 	case errors.Is(err, mmaplog.ErrRemoved):

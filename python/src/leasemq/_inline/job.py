@@ -15,8 +15,9 @@ from .._message import JobState, Message
 from .._sender import jobwire
 from .._sender.jobwire import JobRef, WaitAnswer
 from .._steps import Line
-from .._worker.call import MAX_OUTPUT_BYTES, Attempt
+from .._worker.call import Attempt
 from .brokerwire import WaitRequest
+from .output import InlineOutput
 from .steps import Family, InlineSteps
 
 _PROFILE_FAILURES = {"jobs": 25, "events": 16}
@@ -43,7 +44,7 @@ class InlineJob:
         self._error = self._progress = self.traceback = ""
         self._checkpoint = self._result = b""
         self._result_kind = 0
-        self._output = bytearray()
+        self.output = InlineOutput()
 
     @property
     def has_ended(self) -> bool:
@@ -110,7 +111,8 @@ class InlineJob:
 
     def start(self) -> Attempt:
         assert self.subscription and isinstance(self.message.body, bytes)
-        self.state, self._progress, self._output = "leased", "", bytearray()
+        self.state, self._progress = "leased", ""
+        self.output.restart()
         self.attempts += 1
         self.steps.begin_attempt()
         self.attempt_over = Future()
@@ -132,8 +134,8 @@ class InlineJob:
 
     def answer(self, request: WaitRequest | None = None) -> WaitAnswer:
         follow = request is not None and request.follow
-        offset = request.offset if request and follow and request.token == self.attempts else 0
-        cut = follow and len(self._output) > MAX_OUTPUT_BYTES
+        offset = request.offset if request and follow and request.token == self.output.token else 0
+        cut = follow and self.output.is_cut
         return WaitAnswer(
             JobRef(jobwire.parse_id(self.id), topic=self.topic, group=self.group),
             self.state,
@@ -141,9 +143,9 @@ class InlineJob:
             self.attempts - self._suspensions,
             {"leased": self._progress, "suspended": self.steps.awaited}.get(self.state, ""),
             self._error if self.state in ("dead", "cancelled") else "",
-            self.attempts,
+            self.output.token,
             offset,
-            bytes(self._output[offset:MAX_OUTPUT_BYTES]) if follow else b"",
+            self.output.read(offset) if follow else b"",
             cut,
             self._result_kind,
             self._result,
@@ -151,7 +153,10 @@ class InlineJob:
         )
 
     def write_output(self, number: int, data: bytes) -> None:
-        self._output += data[: MAX_OUTPUT_BYTES + 1 - len(self._output)]
+        self.output.add(data)
+
+    def restart_output(self, number: int) -> None:
+        self.output.restart()
 
     def request_checkpoint(self, number: int, data: bytes) -> Future[None]:
         saved: Future[None] = Future()

@@ -95,13 +95,12 @@ class Runner:
         call.release(ending)
 
     async def _run_each(self, call: Call, blocking: bool) -> None:
-        alone, released = call.split()
-        attempts = deque(alone)
+        attempts = deque(call.split())
         try:
             while attempts:
                 await self.run(Call([attempts.popleft()]), blocking)
         finally:
-            for attempt in (*attempts, *released):
+            for attempt in attempts:
                 attempt.report(Postpone(0), None)
 
     async def _call(self, call: Call, blocking: bool) -> Ending:

@@ -35,7 +35,6 @@ from .tracebacktext import is_logged_plainly
 
 _MAX_TEXT_CHARACTERS = 1024
 _MAX_RESULT_BYTES = 256 << 10
-MAX_OUTPUT_BYTES = 1 << 20
 
 # A job that this worker cannot run is postponed by one second per attempt so far. Counting attempts needs no clock, and
 # is also right for a job that was delayed or has waited in a backlog.
@@ -66,6 +65,7 @@ class Reporter(StepChannel, Protocol):
     def write(self, line: dict[str, object]) -> None: ...
     def write_bytes(self, data: bytes) -> None: ...
     def write_output(self, number: int, data: bytes) -> None: ...
+    def restart_output(self, number: int) -> None: ...
     def request_checkpoint(self, number: int, data: bytes) -> Future[None]: ...
 
 
@@ -90,26 +90,24 @@ class Attempt(Link):
         self.returned_error: BaseException | None = (
             None  # the job's entry in the list that a batch handler has returned
         )
-        self._note = ""
-        self.has_emitted = False
-        self.held_output: bytearray | None = None  # see Call.split
+        self._has_emitted = False
 
     def __reduce__(self) -> tuple[object, ...]:
         return CopiedLink, ()
 
     def progress(self, note: str) -> None:
-        self._note = note
         self._channel.write({"type": "progress", "job": self.number, "note": _shorten(note)})
 
     def emit(self, data: bytes) -> None:
-        if self.is_withdrawn:
-            return
-        if self.held_output is not None:
-            self.held_output += data[: MAX_OUTPUT_BYTES + 1 - len(self.held_output)]  # one more byte marks the cut
-            self.progress(self._note)
-        else:
-            self.has_emitted |= bool(data)
+        if not self.is_withdrawn:
+            self._has_emitted |= bool(data)
             self._channel.write_output(self.number, data)
+
+    def start_again(self) -> None:
+        """Forgets what a failed batch has done for this job, which then runs by itself."""
+        self.returned_error = None
+        if self._has_emitted and not self.is_withdrawn:
+            self._channel.restart_output(self.number)
 
     def checkpoint(self, data: bytes) -> Future[None]:
         return self._channel.request_checkpoint(self.number, data)
@@ -162,9 +160,6 @@ class Attempt(Link):
         """Writes the outcome for the exception that the handler has raised, or for None if it has returned result."""
         if self.is_withdrawn:
             self.cause, error = "cancelled", Cancelled("cancelled")
-        if held := self.held_output:
-            self.held_output = None
-            self.emit(bytes(held))
         if self.steps:
             error = self.steps.error_of_attempt(error)
             self.steps.report_escape(error)
@@ -282,20 +277,12 @@ class Call:
         self._running: object = None  # the id of the handler's thread, or its greenlet, or its coroutine
         for attempt in attempts:
             attempt.call = self
-        if len(attempts) > 1:
-            for attempt in attempts:
-                if attempt.job.attempt > attempt.job.failures + 1:
-                    attempt.held_output = bytearray()
 
-    def split(self) -> tuple[list[Attempt], list[Attempt]]:
-        """Divides the jobs of a failed batch into those that run again by themselves, and those to release.
-
-        Only a new attempt restarts a job's output, so a job that has emitted some is released. To keep that from
-        happening forever, a job that was released before holds its output back until its batch has ended.
-        """
+    def split(self) -> list[Attempt]:
+        """Returns the jobs of a failed batch, each of which runs again by itself."""
         for attempt in self.attempts:
-            attempt.held_output = attempt.returned_error = None
-        return [a for a in self.attempts if not a.has_emitted], [a for a in self.attempts if a.has_emitted]
+            attempt.start_again()
+        return list(self.attempts)
 
     def release(self, ending: Ending) -> None:
         """Ends the reference cycles of the errors, which have been reported. They would keep the job's variables."""

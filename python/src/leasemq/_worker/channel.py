@@ -18,10 +18,12 @@ from .._errors import CheckpointError
 from .._interrupts import release_leaked
 from .._job import Job, Link
 from .._steps import Line
+from . import process
 
 _INPUT, _OUTPUT = 3, 4
 _READ_BYTES = 1 << 16
 _OUTPUT_LINE_BYTES = 256 << 10
+MAX_OUTPUT_BYTES = 1 << 20
 _DECODER = json.JSONDecoder()
 _COMMON_FIELDS = frozenset(
     ("type", "job", "id", "topic", "group", "attempt", "failures", "token", "queue", "body", "tag", "properties")
@@ -62,6 +64,12 @@ class Channel:
             for start in range(0, len(data), _OUTPUT_LINE_BYTES):
                 part = base64.b64encode(data[start : start + _OUTPUT_LINE_BYTES])
                 self.write_bytes(b'{"type":"output","job":%d,"data_base64":"%b"}\n' % (number, part))
+
+    def restart_output(self, number: int) -> None:
+        if "output_restart" in process.features:
+            self.write({"type": "output", "job": number, "restart": True})
+        else:  # a binary of 0.12 can only cut the output, which tells its readers that it is incomplete
+            self.write({"type": "output", "job": number, "data": " " * (MAX_OUTPUT_BYTES + 1)})
 
     def request_checkpoint(self, number: int, data: bytes) -> Future[None]:
         reply: Future[None] = Future()

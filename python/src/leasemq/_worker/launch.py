@@ -20,7 +20,7 @@ from typing import NoReturn
 from .. import _settings
 from .._app import App, Registry, Subscription, check_count
 from .._binary import find_binary
-from . import serve
+from . import process, serve
 from .channel import hide_descriptors
 from .serve import UsageError
 
@@ -131,8 +131,8 @@ def _restore_hidden_settings() -> dict[str, str]:
 
 
 def _check_binary() -> None:
-    features = set(os.environ.pop("LEASEMQ_WORK_FEATURES", "").split(","))
-    if not _REQUIRED_FEATURES.issubset(features):
+    process.features = frozenset(os.environ.pop("LEASEMQ_WORK_FEATURES", "").split(","))
+    if not _REQUIRED_FEATURES.issubset(process.features):
         raise UsageError("this package needs a leasemq binary of version 0.12 or later: upgrade the binary")
 
 

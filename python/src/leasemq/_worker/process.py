@@ -13,6 +13,8 @@ from typing import Any
 
 is_serving = False
 """This process is a worker between its startup and shutdown hooks."""
+features = frozenset[str]()
+"""What the ``leasemq work`` that has started this process supports."""
 
 
 def copy_context() -> contextvars.Context:

@@ -20,7 +20,7 @@ from typing import Any
 
 from .._app import Registry, Subscription
 from .._definition import UniqueRule
-from .._errors import Cancelled, Postpone
+from .._errors import Cancelled
 from .._green import has_green_threads
 from .._job import running_job
 from . import djangohooks, errorplace, process
@@ -226,9 +226,7 @@ class _Worker:
             return
         queue = self._queues[call.subscription]
         assert isinstance(queue, BatchQueue)
-        alone, released = call.split()
-        for attempt in released:
-            self._report(attempt, Postpone(0))
+        alone = call.split()
         queue.isolate(alone)
         for attempt in alone:
             if (attempt.cause or attempt.is_withdrawn) and queue.remove(attempt):
