@@ -55,5 +55,7 @@
 // later steps return it without running. If a saved value no longer fits its type, the job is postponed for another
 // version of the worker. It still fits if fields were only added, or only removed.
 //
-// Values are converted to JSON as in package task, so unexported fields are not saved.
+// Values are converted to JSON as in package task, so unexported fields are not saved. A type that JSON cannot hold,
+// such as an iter.Seq, a channel or an io.Reader, rejects the job before the function runs. Read a stream inside the
+// function, and return a slice.
 package step

@@ -146,6 +146,9 @@ func run[T any](ctx context.Context, name string, f func(context.Context) (T, er
 	case taskjson.IsOpaque(t):
 		return zero, a.Reject("step %q: %v has no exported fields, so its value would not be saved", name, t)
 	}
+	if part := taskjson.UnsavablePart(reflect.TypeFor[T]()); part != nil {
+		return zero, a.Reject("step %q: JSON cannot hold a %v: read it inside the function, and return its data", name, part)
+	}
 	text, saved, err := a.BeginRun(name)
 	if err == nil && !saved {
 		text, err = runAndSave(ctx, a, name, f, s)

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"iter"
 	"strings"
 	"testing"
 	"time"
@@ -118,4 +120,31 @@ func TestAChildsResultIsReadAsWaitReadsIt(t *testing.T) {
 			return fmt.Sprintf("%+v", price), err
 		}), "{Cents:5 Warning:}")
 	})
+}
+
+func wantRefusedBeforeItRuns[T any](t *testing.T, part string) {
+	inMemory(t, func(w *world) {
+		w.wantDead(w.start(func(ctx context.Context) (string, error) {
+			return "", errorOf(step.Run(ctx, "a", func(context.Context) (zero T, _ error) { w.count("a"); return zero, nil }))
+		}), "JSON cannot hold a "+part)
+		w.wantCount("a", 0)
+	})
+}
+
+func TestAStreamAsAValueIsRefusedBeforeItsFunctionRuns(t *testing.T) {
+	type answer struct{ Tokens iter.Seq2[string, error] }
+	wantRefusedBeforeItRuns[iter.Seq[string]](t, "iter.Seq[string]")
+	wantRefusedBeforeItRuns[<-chan string](t, "<-chan string")
+	wantRefusedBeforeItRuns[io.ReadCloser](t, "io.ReadCloser")
+	wantRefusedBeforeItRuns[*answer](t, "iter.Seq2[string,error]")
+	wantRefusedBeforeItRuns[[]answer](t, "iter.Seq2[string,error]")
+}
+
+func TestAValueMayHaveAStreamThatItOmits(t *testing.T) {
+	wantCarried(t, struct {
+		Text    string
+		Skipped iter.Seq[string] `json:"-"`
+		Unset   chan string      `json:",omitzero"`
+		Err     error
+	}{Text: "a"})
 }

@@ -14,7 +14,8 @@ from leasemq.testing import Broker, inline
 
 @pytest.fixture(scope="module")
 def recipes(tmp_path_factory):
-    source = "\n".join(code_blocks("docs/reference/step-recipes.md", "python"))
+    blocks = code_blocks("docs/reference/step-recipes.md", "python")
+    source = "\n".join(block for block in blocks if "client()" not in block)  # test_step_openai.py has the others
     source += code_blocks("docs/steps.md", "python")[2]  # step.parallel
     (with_gather,) = code_blocks("docs/reference/step-branches.md", "python")
     source += with_gather.replace("app = leasemq.App()", "").replace("def trip(", "def trip_in_tasks(")

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"iter"
 	"reflect"
+	"strings"
 )
 
 // This file finds what encoding/json would encode without an error, but could not decode to an equal value.
@@ -31,6 +32,36 @@ func UndecodableField(t reflect.Type, path string, seen map[reflect.Type]bool) (
 		}
 	}
 	return "", nil
+}
+
+// UnsavablePart returns a part of t, or t itself, that keeps every useful value of t from being saved, or nil. It ignores a
+// part that a struct can omit or leave empty.
+func UnsavablePart(t reflect.Type) reflect.Type {
+	switch kind := t.Kind(); {
+	case encodesItself(t):
+	case kind == reflect.Interface && t.NumMethod() > 0:
+		return t
+	case kind == reflect.Pointer, kind == reflect.Slice, kind == reflect.Map:
+		t = t.Elem()
+	}
+	return unencodablePart(t)
+}
+
+func unencodablePart(t reflect.Type) reflect.Type {
+	if encodesItself(t) {
+		return nil
+	}
+	switch t.Kind() {
+	case reflect.Func, reflect.Chan, reflect.Complex64, reflect.Complex128:
+		return t
+	case reflect.Struct:
+		for f := range encodedFields(t) {
+			if found := unencodablePart(f.Type); found != nil && !strings.Contains(f.Tag.Get("json"), ",omit") {
+				return found
+			}
+		}
+	}
+	return nil
 }
 
 // Equal reports whether two outputs of Encode are the same. Replacing bytes that are not UTF-8 changes how a string is

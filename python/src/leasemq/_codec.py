@@ -70,6 +70,10 @@ class Codec:
                 arguments[name] = (item for item in arguments[name])
         return arguments
 
+    def read_iterators(self, result: Any, was_iterator: bool = False) -> object:
+        """Returns a result for encode_result, which then runs no code of a generator."""
+        return self._result.read_iterators({"result": Items(result) if was_iterator else result})["result"]
+
     def encode_result(self, result: object, is_step: bool = False) -> bytes:
         """Refuses a result that would change its meaning.
 

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import functools
 import inspect
+import operator
 import typing
 import weakref
-from collections.abc import Callable
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable, Iterable, Iterator
 from contextlib import suppress
-from types import SimpleNamespace
+from types import GenericAlias, NoneType, SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 from ._signature import signature_of
@@ -51,10 +52,31 @@ def codec_of_function(function: Callable[..., object]) -> Codec | UntypedCodec:
     with suppress(KeyError, TypeError):
         return _of_function[identity]
     annotation = function if isinstance(function, type) else _return_type(function)
-    codec = UntypedCodec() if annotation is inspect.Signature.empty else codec_of_type(annotation)
+    codec = UntypedCodec(codec_of_type) if annotation is inspect.Signature.empty else _codec_of_returned(annotation)
     with suppress(TypeError):  # it cannot be hashed or weakly referenced
         _of_function[identity] = codec
     return codec
+
+
+def _codec_of_returned(annotation: object) -> Codec:
+    advice = "call the function from a def whose annotation names what the job needs"
+    for variable in getattr(annotation, "__pydantic_generic_metadata__", {}).get("parameters", ()):
+        if getattr(variable, "__default__", typing.NoDefault) in (None, NoneType):
+            raise TypeError(f"the type variable {variable} of its annotation would allow only None: {advice}")
+    try:
+        return codec_of_type(_with_iterables(annotation))
+    except TypeError as error:
+        raise TypeError(f"{error}: {advice}") from None
+
+
+def _with_iterables(annotation: Any) -> Any:
+    """Replaces the type of an iterator, whose items the step reads, with the Iterable that pydantic knows."""
+    origin, parts = typing.get_origin(annotation) or annotation, typing.get_args(annotation)
+    if origin in (Iterator, AsyncIterator, AsyncIterable, AsyncGenerator):
+        return GenericAlias(Iterable, parts[:1] or (Any,))
+    if origin is typing.Union and (members := tuple(map(_with_iterables, parts))) != parts:
+        return functools.reduce(operator.or_, members)
+    return annotation
 
 
 def _return_type(function: Callable[..., object]) -> object:

@@ -13,9 +13,9 @@ import builtins
 import math
 import time
 import uuid
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from datetime import datetime
-from typing import Any, Literal, overload
+from typing import Any, Literal, Never, overload
 
 from . import _children, _stepvalues
 from ._children import Failed, Timeout
@@ -52,24 +52,40 @@ __all__ = [
 ]
 
 type _Time = Duration | datetime
+type _Items[R] = Iterator[R] | AsyncIterator[R]
 
 _MAX_SECONDS = 100 * 365 * 24 * 60 * 60
 
 
-def run[**P, R](name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+# The overloads with Never take a function that returns Any, which pyright would otherwise take for an iterator.
+@overload
+def run[**P](name: str, function: Callable[P, Never], /, *args: P.args, **kwargs: P.kwargs) -> Any: ...
+@overload
+def run[**P, R](name: str, function: Callable[P, Iterator[R]], /, *args: P.args, **kwargs: P.kwargs) -> list[R]: ...
+@overload
+def run[**P, R](name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R: ...
+def run(name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     """Calls the function and saves its value, unless the job has done so before. It never suspends the job.
 
     The value is JSON of up to 256 KiB, and is decoded by the function's return annotation, also the first time. Without
-    one, as in ``run("now", time.time)``, it must consist of built-in types, UUIDs, Decimals, dates and times.
+    one, as in ``run("now", time.time)``, it must consist of built-in types, UUIDs, Decimals, dates, times and pydantic
+    models. A generator or another iterator is read to its end within the step, whose value is the list of its items.
 
     While the step has retries left, an exception of the function ends the attempt, and does not reach the caller. The
     last one, or a Reject, raises Failed, also in every replay. The function can run twice if its worker dies before the
     save, so pass key() to providers. Outside a job, run calls the function once.
     """
-    result: R = Run(name, function, "arun").call(args, kwargs)
-    return result
+    return Run(name, function, "arun").call(args, kwargs)
 
 
+@overload
+async def arun[**P](
+    name: str, function: Callable[P, Awaitable[Never]], /, *args: P.args, **kwargs: P.kwargs
+) -> Any: ...
+@overload
+async def arun[**P, R](
+    name: str, function: Callable[P, _Items[R] | Awaitable[_Items[R]]], /, *args: P.args, **kwargs: P.kwargs
+) -> list[R]: ...
 @overload
 async def arun[**P, R](name: str, function: Callable[P, Awaitable[R]], /, *args: P.args, **kwargs: P.kwargs) -> R: ...
 @overload
@@ -99,11 +115,26 @@ class Options:
     def __init__(self, tries: Tries) -> None:
         self._tries = tries
 
-    def run[**P, R](self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+    @overload
+    def run[**P](self, name: str, function: Callable[P, Never], /, *args: P.args, **kwargs: P.kwargs) -> Any: ...
+    @overload
+    def run[**P, R](
+        self, name: str, function: Callable[P, Iterator[R]], /, *args: P.args, **kwargs: P.kwargs
+    ) -> list[R]: ...
+    @overload
+    def run[**P, R](self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R: ...
+    def run(self, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         """Like step.run. Raises Failed after the last try, or Timeout if that try has timed out."""
-        result: R = Run(name, function, "arun", self._tries).call(args, kwargs)
-        return result
+        return Run(name, function, "arun", self._tries).call(args, kwargs)
 
+    @overload
+    async def arun[**P](
+        self, name: str, function: Callable[P, Awaitable[Never]], /, *args: P.args, **kwargs: P.kwargs
+    ) -> Any: ...
+    @overload
+    async def arun[**P, R](
+        self, name: str, function: Callable[P, _Items[R] | Awaitable[_Items[R]]], /, *args: P.args, **kwargs: P.kwargs
+    ) -> list[R]: ...
     @overload
     async def arun[**P, R](
         self, name: str, function: Callable[P, Awaitable[R]], /, *args: P.args, **kwargs: P.kwargs

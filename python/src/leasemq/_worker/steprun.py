@@ -16,7 +16,7 @@ from .._children import Failed, Timeout
 from .._errors import Duplicate, Error, Postpone, Reject, Retry
 from .._job import Job, Link, _in_event_loop, running_job, step_retries
 from .._steps import TIMEOUT_TYPE, Exchange, Line, Mistake, Steps, acomplete, complete, timeout_fields
-from . import djangohooks, process
+from . import djangohooks, process, stepitems
 from .call import Attempt, _shorten
 from .errorgroups import choose, first_unexpected, reason_of
 
@@ -105,6 +105,9 @@ class Run:
                         if inspect.iscoroutine(value):
                             value.close()
                             raise self._mistake("its function is an async def: use await step.arun(...)")
+                        if stepitems.is_async_iterator(value):
+                            raise self._mistake("its function returns an async iterator: use await step.arun(...)")
+                        value = self._read_iterators(value)
                 except BaseException as error:
                     if not (value := complete(self._fail(error))):
                         raise
@@ -114,14 +117,16 @@ class Run:
 
     async def acall(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         """Only a coroutine can be cancelled here. ``leasemq work`` keeps the time of any other function."""
-        is_async = inspect.iscoroutinefunction(self._function)
+        is_async = inspect.iscoroutinefunction(self._function) or inspect.isasyncgenfunction(self._function)
         timeout_ms = self._timeout_ms if is_async else 0
 
         async def in_task() -> object:
             value = self._function(*args, **kwargs) if is_async else await self._call_in_thread(args, kwargs)
             while inspect.isawaitable(value):
                 value = await value
-            return value
+            if stepitems.is_async_iterator(value):
+                return self._of_items(await stepitems.aread(value))
+            return self._read_iterators(value)
 
         with self._in_progress():
             if (value := await acomplete(self._begin(0 if is_async else self._timeout_ms))) is _UNSAVED:
@@ -146,7 +151,7 @@ class Run:
             nonlocal has_started
             has_started = True
             try:
-                return self._function(*args, **kwargs)
+                return self._read_iterators(self._function(*args, **kwargs))
             finally:
                 end()
 
@@ -155,6 +160,17 @@ class Run:
         finally:
             if not has_started:
                 end()
+
+    def _read_iterators(self, value: Any) -> Any:
+        """Runs the code of the iterators in a value, whose failures are those of the function."""
+        if stepitems.is_iterator(value):
+            return self._of_items(stepitems.read(value))
+        return self._codec.read_iterators(value) if self._steps else value
+
+    def _of_items(self, items: list[Any]) -> Any:
+        if len(items) > stepitems.MAX_ITEMS:
+            raise self._mistake(f"its iterator has over {stepitems.MAX_ITEMS} items, which cannot be saved")
+        return self._codec.read_iterators(items, was_iterator=True) if self._steps else items
 
     def __enter__(self) -> None:
         self._retries_token = step_retries.set((self._job, self._retries))
