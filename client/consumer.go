@@ -178,9 +178,10 @@ type Consumer struct {
 	hasBegun     bool                    // see clientInternals.MarkBegun
 	logsShutdown bool                    // set by Client.Work; the callers of Run announce a shutdown in their own way
 
-	running atomic.Bool
-	session atomic.Pointer[Session]
-	stats   consumerCounters
+	running  atomic.Bool
+	isPaused atomic.Bool // see clientInternals.PauseConsumer
+	session  atomic.Pointer[Session]
+	stats    consumerCounters
 }
 
 // Consumer returns a consumer, which does nothing until Run, RunBatch or RunAssigned is called.

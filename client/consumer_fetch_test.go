@@ -340,7 +340,8 @@ func TestNothingIsGivenBackWhileAWorkerIsFree(t *testing.T) {
 // Free workers of such a group ask together: a pop for the first one of them has all others wait for its answer.
 func TestFreeWorkersPopTogetherByKey(t *testing.T) {
 	for _, byKey := range []bool{true, false} {
-		r := &consumerRun{opts: &ConsumerOptions{Workers: 3, Prefetch: -1}, batch: 1, room: make(chan struct{}, 1), session: new(Session)}
+		r := &consumerRun{k: new(Consumer), opts: &ConsumerOptions{Workers: 3, Prefetch: -1}, batch: 1, session: new(Session)}
+		r.room = make(chan struct{}, 1)
 		r.session.byKey.Store(byKey)
 		r.buffer = []*job{new(job), new(job)}
 		want := 0

@@ -192,6 +192,11 @@ func (d deliveryInternals) FollowStepRetries(retries func() (n int, ok bool)) {
 // the earliest. The zero time means never.
 func (d deliveryInternals) StallsAt(since time.Time) time.Time { return d.Owner.stallsAt(since) }
 
+// HoldsKey reports whether other jobs may be blocked by the job's order key, because its group has key rules.
+func (d deliveryInternals) HoldsKey() bool {
+	return d.Owner.session.byKey.Load() && d.Owner.OrderKey() != ""
+}
+
 // The remaining operations need no owner, so they work with a nil one.
 
 func (producerInternals) HasRoomFor(m *Message, more []Property) bool { return m.hasRoomFor(more...) }

@@ -44,9 +44,12 @@ With --persistent, each process handles many messages, so it can load a model on
 descriptor 3 and writes JSON lines to descriptor 4. Behind a launcher such as npm, it uses the Unix socket in
 LEASEMQ_WORK_SOCKET instead. docs/reference/work-protocol.md describes the lines.
 
-When a job is cancelled or loses its lease, its process group gets SIGTERM and then SIGKILL. SIGTERM or SIGINT
-shuts the worker down gracefully. A second signal ends it and its processes at once. If a service manager signals
-all processes, the jobs whose commands then exit are released, whatever the exit code, unless they die of SIGKILL.
+When a job is cancelled, times out or loses its lease, its process group gets SIGTERM and then SIGKILL. After a
+cancellation or a timeout, a persistent process first finishes its other jobs, and gets no new ones meanwhile.
+
+SIGTERM or SIGINT shuts the worker down gracefully. A second signal ends it and its processes at once. If a service
+manager signals all processes, the jobs whose commands then exit are released, whatever the exit code, unless they
+die of SIGKILL.
 
 A worker that cannot reach the broker at its start waits for it, unless it has --until-empty and no --health. A
 refused login or certificate ends it.
@@ -104,6 +107,8 @@ func (a *app) workCommand() *cobra.Command {
 		"time that jobs get to finish during a graceful shutdown, before they are released")
 	durationVar(flags, &o.KillAfter, "kill-after", 5*time.Second,
 		"time between the steps that stop a job: the cancel line, SIGTERM and SIGKILL")
+	durationVar(flags, &o.MaxKillWait, "max-kill-wait", 5*time.Minute,
+		"time that a persistent process gets to finish its other jobs, if a job ignores its cancellation or timeout")
 	durationVar(flags, &o.Consumer.CloseGrace, "close-grace", 0,
 		"time from a closed connection until other workers get the jobs, at least 4s in a cluster; "+
 			"0 waits for the session timeout (default: at once if the worker has died, and otherwise at the session timeout; "+

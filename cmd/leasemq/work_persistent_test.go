@@ -125,7 +125,7 @@ func TestWorkPersistentBystanderIsNotCharged(t *testing.T) {
 	cancelled := w.sendText("cancelled")
 	w.sendText("bystander")
 	p := w.start(`ready ',"concurrency":2'; if [ -e both ]; then next; echo "$line" >again; say done; next; fi
-		next; next; echo >both; sleep 600`, "--persistent", "--kill-after", "200ms", "--until-empty")
+		next; next; echo >both; sleep 600`, "--persistent", "--kill-after", "200ms", "--max-kill-wait", "0", "--until-empty")
 	w.awaitLines("both", 1)
 	at(t, w.broker, "", "message", "cancel", cancelled.ID.String())
 	p.wantExit(exitOK)

@@ -15,7 +15,12 @@ import (
 
 // outcomeAfterExit returns the outcome of a job whose process has exited without reporting one.
 func (c *child) outcomeAfterExit(ctx context.Context, j *job) error {
+	c.mu.Lock()
+	timedOutBehindOverdue := j.timedOutBehindOverdue
+	c.mu.Unlock()
 	switch {
+	case timedOutBehindOverdue:
+		return errRelease
 	case ctx.Err() != nil && j.stack != nil:
 		return j.stack.traced(context.Cause(ctx))
 	case ctx.Err() != nil:

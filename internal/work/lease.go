@@ -1,6 +1,7 @@
 package work
 
 import (
+	"context"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,8 +16,9 @@ import (
 type lease struct {
 	*client.Delivery
 	session       *client.Session
-	outputRefused atomic.Bool // the log has said so
-	steps         *jobSteps   // nil unless the process has declared steps for the job
+	handlerCtx    context.Context // the consumer's, which no timeout of a task or step ends
+	outputRefused atomic.Bool     // the log has said so
+	steps         *jobSteps       // nil unless the process has declared steps for the job
 }
 
 // end returns the time from which the broker may deliver the job again. Renewals and heartbeats move it.
@@ -42,11 +44,8 @@ const leaseEndsText = "a cancelled job is still running at the end of its lease;
 // endsBefore waits for a job that has to stop, and reports whether its lease is about to end before
 // finished is closed.
 func (l *lease) endsBefore(finished <-chan struct{}) bool {
-	if l.IsCancelled() { // no other worker gets the job
-		return false
-	}
 	margin := min(max(time.Until(l.end())/4, 0), killMargin)
-	for !isClosed(finished) {
+	for !isClosed(finished) && !l.IsCancelled() { // no other worker gets a cancelled job
 		left := time.Until(l.end()) - margin
 		if left <= 0 {
 			return true

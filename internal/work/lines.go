@@ -97,7 +97,7 @@ func splitProperties(properties []client.Property) (text, binary map[string]stri
 
 func toBase64(s string) string { return base64.StdEncoding.EncodeToString([]byte(s)) }
 
-// controlLine is any other line to the child: cancel, saved or stop.
+// controlLine is any other line to the child: cancel, interrupt, saved or stop.
 type controlLine struct {
 	Type  string `json:"type"`
 	Job   uint64 `json:"job,omitempty"`
@@ -111,7 +111,7 @@ type controlLine struct {
 func cancelLine(number uint64, cause error) *controlLine {
 	l := &controlLine{Type: "cancel", Job: number, Cause: "lease_lost", Error: cause.Error()}
 	switch {
-	case errors.Is(cause, client.ErrCancelled), errors.Is(cause, client.ErrAlreadySettled): // the latter after a missed push
+	case isUnwanted(cause):
 		l.Cause = "cancelled"
 	case errors.Is(cause, client.ErrShutdown):
 		l.Cause = "shutdown"

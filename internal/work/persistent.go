@@ -44,6 +44,9 @@ type child struct {
 	replies int  // checkpoints and step requests since the outbox was last emptied
 	worked  bool // the process has reported an outcome
 
+	consumers  []*client.Consumer
+	numOverdue int // see stopjob.go
+
 	// gone is closed when the process has exited and all of its reports are handled. The fields below are final by then.
 	gone        chan struct{}
 	readBytes   int64 // how much of its input the process has read
@@ -59,6 +62,10 @@ type job struct {
 	stack   *report      // the last stack line; it is final when the child is gone
 	// batchContinues says that the job was cancelled, but shares a call with jobs that were not.
 	batchContinues atomic.Bool
+
+	// Guarded by child.mu.
+	isOverdue             bool
+	timedOutBehindOverdue bool // another job was overdue at its timeout, and may have kept it from running
 }
 
 // notWritten is the offset of a job whose line is still in the outbox.
@@ -278,6 +285,10 @@ func (c *child) handle(ctx context.Context, l *lease) error {
 	}
 	line := encodeLine(fields)
 	c.mu.Lock()
+	if c.numOverdue > 0 { // it started just before its consumer was paused
+		c.mu.Unlock()
+		return errRelease
+	}
 	if c.worked && len(c.jobs) == 0 && !isClosed(c.exited) {
 		c.stderr.reset() // otherwise a silent crash would be explained with the error of an earlier job
 	}
@@ -289,7 +300,7 @@ func (c *child) handle(ctx context.Context, l *lease) error {
 
 	finished := make(chan struct{})
 	defer close(finished)
-	defer context.AfterFunc(ctx, func() { c.cancel(number, l, context.Cause(ctx), finished) })()
+	defer context.AfterFunc(ctx, func() { c.stopJob(number, j, context.Cause(ctx), finished) })()
 	for {
 		var line *report
 		select {
@@ -321,30 +332,6 @@ func (c *child) handle(ctx context.Context, l *lease) error {
 			saved.Error = err.Error()
 		}
 		c.send(saved)
-	}
-}
-
-// cancel asks the process to stop a job, and terminates the process if the job is not finished in time.
-func (c *child) cancel(number uint64, l *lease, cause error, finished <-chan struct{}) {
-	c.send(cancelLine(number, cause))
-	stopProcess := func(why string, stop func()) {
-		c.mu.Lock()
-		j := c.jobs[number]
-		c.mu.Unlock()
-		if j != nil && !(j.batchContinues.Load() && l.IsCancelled()) {
-			c.runner.Logger.Warn(why, "message", l.ID, "pid", c.pid(), "cause", cause)
-			c.stoppedForJob.Store(true)
-			c.stopConsumers()
-			stop()
-		}
-	}
-	go func() {
-		if l.endsBefore(finished) {
-			stopProcess(leaseEndsText, c.kill)
-		}
-	}()
-	if !closedWithin(finished, c.killAfter) {
-		stopProcess("a cancelled job has not stopped; terminating its process", c.terminate)
 	}
 }
 

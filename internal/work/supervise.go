@@ -95,7 +95,7 @@ func (r *runner) runPersistent(index int) lifetime {
 		registered := r.Health.expect(index, len(ready.subscriptions))
 		for _, s := range ready.subscriptions {
 			if s.declared = r.tasksOf(&s, ready.schedules); usable.Err() == nil {
-				consumers.Go(func() { r.consume(usable, s, c.retiring, c.handle, registered) })
+				consumers.Go(func() { r.consume(usable, s, c, registered) })
 			}
 		}
 		select {

@@ -52,6 +52,8 @@ type Options struct {
 	Postpone time.Duration
 	// KillAfter is the time between the steps that stop a child: the cancel line, SIGTERM and SIGKILL.
 	KillAfter time.Duration
+	// MaxKillWait is how long SIGTERM then waits for the other jobs of a persistent child, after a cancellation or a timeout.
+	MaxKillWait time.Duration
 	// MaxJobs is the number of jobs after which a persistent child is replaced. MaxMemoryBytes is the resident memory of
 	// its process group above which it is replaced. 0 means no limit.
 	MaxJobs        int
@@ -154,7 +156,7 @@ func Run(ctx context.Context, c *client.Client, o Options) error {
 		}
 	} else {
 		s := subscription{Topic: o.Topic, Group: o.Group, Concurrency: o.Workers}
-		r.consume(r.stopping, s, nil, r.runOnce, r.Health.expect(0, 1))
+		r.consume(r.stopping, s, nil, r.Health.expect(0, 1))
 	}
 	running.Wait()
 	return r.err
@@ -181,9 +183,14 @@ func (r *runner) fail(err error) {
 // handler is a client.Handler that also knows the session of its message.
 type handler func(context.Context, *lease) error
 
-// consume runs one consumer until ctx ends, or until drain is closed and its jobs have finished. It calls registered,
-// unless that is nil, when the consumer has its first session.
-func (r *runner) consume(ctx context.Context, s subscription, drain <-chan struct{}, h handler, registered func()) {
+// consume runs one consumer until ctx ends, or until c is retiring and its jobs have finished. If c is nil, each job gets
+// a process of its own. consume calls registered, unless that is nil, when the consumer has its first session.
+func (r *runner) consume(ctx context.Context, s subscription, c *child, registered func()) {
+	var drain <-chan struct{}
+	h := handler(r.runOnce)
+	if c != nil {
+		drain, h = c.retiring, c.handle
+	}
 	r.mu.Lock()
 	if !slices.ContainsFunc(r.subscriptions, func(o subscription) bool { return o.Topic == s.Topic && o.Group == s.Group }) {
 		r.subscriptions = append(r.subscriptions, s)
@@ -199,6 +206,9 @@ func (r *runner) consume(ctx context.Context, s subscription, drain <-chan struc
 		r.fail(err)
 		return
 	}
+	if c != nil {
+		c.addConsumer(consumer)
+	}
 	// Only a process that declares something new can be refused for it.
 	key := fmt.Sprintf("consumer %s %s %v", s.Topic, s.Group, s.worker)
 	if _, ok := r.declared.Load(key); ok {
@@ -213,7 +223,7 @@ func (r *runner) consume(ctx context.Context, s subscription, drain <-chan struc
 		if n, ok := s.Retries[d.Tag()]; ok {
 			d.LimitRetries(n)
 		}
-		return r.running.exclusively(ctx, &lease{Delivery: d, session: consumer.Session()}, h)
+		return r.running.exclusively(ctx, &lease{Delivery: d, session: consumer.Session(), handlerCtx: ctx}, h)
 	})
 	if consumer.Stats().Sessions > 0 {
 		r.declared.Store(key, true)

@@ -187,7 +187,8 @@ class _TaskDecorators:
         job is open. If it is None, the schedule keeps what an operator has set.
 
         After ``timeout``, an attempt is cancelled and has failed: an ``async def`` gets CancelledError, and a ``def``
-        gets Cancelled from its next call of Job.progress. If it still runs after --kill-after, its process is ended.
+        gets Cancelled from its next call of Job.progress. If it still runs after --kill-after, it gets Cancelled when
+        its blocking call returns. Its process is replaced if the other jobs there finish first.
 
         ``unique_for`` is how long a job holds its unique key, up to 30 days. ``unique_until`` lets the start or the end
         of the job free the key; without ``unique_for``, the key then has no time limit. Workers store both in the

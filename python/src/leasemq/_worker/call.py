@@ -31,6 +31,7 @@ from . import errorplace
 from .batchentries import ListOfResults, arrange, error_of_entry, unfinished
 from .channel import decode_job
 from .errorgroups import choose, first_unexpected, reason_of, unlink_from_group
+from .interrupter import running_handler
 from .tracebacktext import is_logged_plainly
 
 _MAX_TEXT_CHARACTERS = 1024
@@ -121,7 +122,7 @@ class Attempt(Link):
             call = self.call
             error = TimeoutError(timeout_text).with_traceback(errorplace.as_traceback(call.stack() if call else []))
             self.timeout_text = timeout_text
-            self._timeout_place = errorplace.describe(error, error, self._user_function())
+            self._timeout_place = errorplace.describe(error, error, self.user_function())
             if self._timeout_place:
                 self._channel.write({"type": "stack", "job": self.number} | self._timeout_place)
             context = call.context.copy() if call and call.context is not None else contextvars.Context()
@@ -147,7 +148,7 @@ class Attempt(Link):
     def _name(self) -> str:
         return f"attempt {self.job.attempt} of job {self.job.id}" + (f" of {self.task}" if self.task else "")
 
-    def _user_function(self) -> object:
+    def user_function(self) -> object:
         return self.task.function if self.task else self.subscription.function
 
     def release(self) -> None:
@@ -211,7 +212,7 @@ class Attempt(Link):
         name = (self.task and self.task.name_error(shown)) or (
             "" if isinstance(shown, Reject) else type(shown).__name__
         )
-        place = errorplace.describe(shown, error, self._user_function(), trace)
+        place = errorplace.describe(shown, error, self.user_function(), trace)
         return {"error": ": ".join(filter(None, (name, _shorten(shown))))} | place
 
     def is_stopped_by(self, error: BaseException) -> bool:
@@ -331,7 +332,8 @@ class Call:
         if steps := self.attempts[0].steps:
             steps.own.note_root()
         try:
-            result = self._function(self._argument)
+            with running_handler.set((self.attempts, threading.get_ident())):
+                result = self._function(self._argument)
         except BaseException as error:
             ending = Ending(error=choose(error))
         else:
@@ -360,12 +362,13 @@ class Call:
         if steps := self.attempts[0].steps:
             steps.own.note_root()
         try:
-            result = started or self._function(self._argument)
-            assert inspect.isawaitable(result)
-            self.context, self._running = contextvars.copy_context(), result
-            result = await result
-            while inspect.iscoroutine(result):  # an async decorator may return the coroutine that it wraps
+            self.context = contextvars.copy_context()
+            with running_handler.set((self.attempts, asyncio.current_task())):
+                self._running = result = started or self._function(self._argument)
+                assert inspect.isawaitable(result)
                 result = await result
+                while inspect.iscoroutine(result):  # an async decorator may return the coroutine that it wraps
+                    result = await result
             ending = Ending(result)
         except BaseException as error:
             ending = Ending(error=choose(error))

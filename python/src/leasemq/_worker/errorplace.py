@@ -35,8 +35,8 @@ def describe(error: BaseException, whole: BaseException, handler: object, text: 
     if not first:  # it was never raised, or this package has raised it
         return {}
     frames = list(traceback.walk_tb(first))
-    package = str(getattr(handler, "__module__", "")).partition(".")[0]
-    frame, line = next((entry for entry in reversed(frames) if _is_application(entry[0], package)), frames[-1])
+    package = package_of(handler)
+    frame, line = next((entry for entry in reversed(frames) if is_application(entry[0], package)), frames[-1])
     fields: dict[str, object] = {"file": _short_path(frame), "line": line}
     if not (lines := (text or traceback_of(whole)).splitlines()):
         return fields
@@ -67,7 +67,11 @@ def _skip_own_frames(error: BaseException) -> TracebackType | None:
     return first
 
 
-def _is_application(frame: FrameType, package: str) -> bool:
+def package_of(handler: object) -> str:
+    return str(getattr(handler, "__module__", "")).partition(".")[0]
+
+
+def is_application(frame: FrameType, package: str) -> bool:
     """The handler's package counts as the application even if it is installed like a library."""
     path = frame.f_code.co_filename
     if path.startswith(("<", _OWN_DIRECTORY)):

@@ -135,7 +135,7 @@ class EventLoop:
         def finish(task: asyncio.Task[Ending]) -> None:
             ending = Ending(error=asyncio.CancelledError()) if task.cancelled() else task.result()
             if calls and any(attempt.cause for attempt in call.attempts):
-                # Cancelling a task does not stop its threads. Without an outcome, leasemq work terminates the process.
+                # Cancelling a task does not stop its threads. Without an outcome, leasemq work goes on to stop them.
                 threads = asyncio.gather(*map(asyncio.wrap_future, calls.copy()), return_exceptions=True)
                 threads.add_done_callback(lambda _: done(ending))
             else:

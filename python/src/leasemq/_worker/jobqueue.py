@@ -61,6 +61,14 @@ class BatchQueue:
                     return True
         return False
 
+    def remove_all(self) -> list[Attempt]:
+        """Removes the jobs that are waiting, and returns them."""
+        with self._changed:
+            waiting = [*self._isolated, *self._jobs]
+            self._isolated.clear()
+            self._jobs.clear()
+        return waiting
+
     def calls(self) -> Iterator[list[Attempt]]:
         """Yields the batches of one thread, until close."""
         return iter(self._take, [])

@@ -20,7 +20,7 @@ from typing import Any
 
 from .._app import Registry, Subscription
 from .._definition import UniqueRule
-from .._errors import Cancelled
+from .._errors import Cancelled, Postpone
 from .._green import has_green_threads
 from .._job import running_job
 from . import djangohooks, errorplace, process
@@ -28,6 +28,7 @@ from .batchentries import ListOfResults
 from .call import Attempt, Call, Ending
 from .channel import Channel
 from .eventloop import EventLoop
+from .interrupter import Interrupter
 from .jobqueue import BatchQueue, JobQueue
 
 _NO_ASYNC = "cannot run after gevent or eventlet has patched threading; make it a def, or remove the patch"
@@ -79,6 +80,7 @@ class _Worker:
         self._channel = Channel(self._green)
         self._stopped: Future[None] = Future()
         self._attempts: dict[int, Attempt] = {}
+        self._interrupter = Interrupter()
         self._queues = {  # of the handlers that have threads
             s: BatchQueue(s.batch) if s.batch else JobQueue()
             for s in self._subscriptions.values()
@@ -168,6 +170,8 @@ class _Worker:
                     self._channel.resolve_checkpoint(line)
                 elif line["type"] == "cancel":
                     self._cancel(line)
+                elif line["type"] == "interrupt":
+                    self._interrupt(line["job"])
                 elif line["type"] == "stop":
                     self._stopped.set_result(None)
                     for queue in self._queues.values():
@@ -196,6 +200,17 @@ class _Worker:
                 self._report(attempt, Cancelled(attempt.cause))
             elif attempt.is_withdrawn:
                 attempt.withdraw_from_batch()
+
+    def _interrupt(self, number: int) -> None:
+        attempt = self._attempts.get(number)
+        if not attempt or not attempt.cause:  # without a cause, its batch continues
+            return
+        self._interrupter.add(attempt)
+        if number not in self._attempts:  # it has ended meanwhile
+            self._interrupter.remove(attempt)
+        elif isinstance(queue := self._queues.get(attempt.subscription), BatchQueue):
+            for waiting in queue.remove_all():  # they might wait for the thread of this job
+                self._report(waiting, Postpone(0))
 
     def _serve_queue(self, subscription: Subscription) -> None:
         for attempts in self._queues[subscription].calls():
@@ -234,6 +249,7 @@ class _Worker:
 
     def _report(self, attempt: Attempt, error: BaseException | None, result: object = None) -> None:
         del self._attempts[attempt.number]
+        self._interrupter.remove(attempt)
         attempt.report(error, result)
         attempt.release()
 

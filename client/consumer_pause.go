@@ -1,0 +1,24 @@
+package client
+
+// PauseConsumer stops or resumes the pops of a consumer's Run. A paused consumer keeps its session and its running
+// handlers. It releases its prefetched messages as unseen, and likewise those of a pop that was already waiting.
+func (clientInternals) PauseConsumer(k *Consumer, isPaused bool) {
+	k.isPaused.Store(isPaused)
+	s := k.session.Load()
+	if s == nil {
+		return
+	}
+	if r := s.run.Load(); r != nil {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.releaseIfPaused()
+		r.signalRoom()
+	}
+}
+
+// releaseIfPaused needs r.mu.
+func (r *consumerRun) releaseIfPaused() {
+	if r.k.isPaused.Load() {
+		r.releaseUnseen(0, len(r.buffer))
+	}
+}
