@@ -157,6 +157,9 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 	case codec.TypeStep:
 		var r codec.Step
 		decode(&r)
+		if r.Op > codec.StepRestoreFailures {
+			return 16
+		}
 		if r.Op > codec.StepCopy || r.Op == codec.StepClose && r.FromResult != 0 || len(r.Key) > 0 && r.Kind != uint8(protocol.StepChild) {
 			return 12
 		}
@@ -236,7 +239,7 @@ func rowVersion(kind codec.RowKind) uint32 {
 		return 13
 	case kind == codec.RowCheckpointSums, kind == codec.RowKeyRate, kind == codec.RowOtherSites, kind == codec.RowSources:
 		return 15
-	case kind == codec.RowMemberCopy:
+	case kind == codec.RowMemberCopy, kind == codec.RowJobTries, kind == codec.RowStepTries:
 		return 16
 	}
 	return newestFormat

@@ -226,17 +226,12 @@ func (d *Delivery) noLongerHeld() {
 // before. A call can therefore wait for the broker, for at most a second. If the user lacks the right to look at the
 // group, only LimitRetries counts. The same holds in RunAssigned.
 //
-// While the functions of steps are running, IsLastAttempt reports whether this is their last try. If their
-// limits differ, the highest counts.
+// While the functions of steps are running, IsLastAttempt reports whether this is the last try of all of them.
 func (d *Delivery) IsLastAttempt() bool {
-	if retries, ok := d.stepRetries(); ok {
-		return d.isLastAttemptWith(retries)
+	if isLast, ok := d.isLastTry(); ok {
+		return isLast
 	}
 	return d.noRetriesLeft() || d.reachesGroupLimit()
-}
-
-func (d *Delivery) isLastAttemptWith(retries int) bool {
-	return d.failures() >= retries || d.reachesGroupLimit()
 }
 
 func (d *Delivery) isShuttingDown() bool { return d.run != nil && d.run.shuttingDown.Load() }

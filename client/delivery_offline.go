@@ -31,7 +31,7 @@ type offlineLease struct {
 
 // offlineSteps keeps the steps of a job in memory.
 type offlineSteps interface {
-	List(name string) JobSteps
+	ListForHolder(name string) (JobSteps, clienthook.StepTries)
 	Change([]stepChange) (results []protocol.StepResult, full bool, err error)
 }
 
@@ -49,11 +49,11 @@ func (l *offlineLease) attempts() []Attempt {
 	return slices.Clone(l.earlier)
 }
 
-func (l *offlineLease) listSteps(name string) JobSteps {
+func (l *offlineLease) listSteps(name string) (JobSteps, clienthook.StepTries) {
 	if l == nil {
-		return JobSteps{}
+		return JobSteps{}, clienthook.StepTries{}
 	}
-	return l.steps.List(name)
+	return l.steps.ListForHolder(name)
 }
 
 func (l *offlineLease) saveCheckpoint(data []byte) {

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -27,8 +28,9 @@ type reply struct {
 	produced int    // the length of output, plus the bytes that Emit has refused
 	forced   error  // see Delivery.forceOutcome
 
-	bodyHash    *[16]byte               // set by Delivery.borrowBody, or nil
-	stepRetries func() (n int, ok bool) // see deliveryInternals.FollowStepRetries
+	bodyHash        *[16]byte                // set by Delivery.borrowBody, or nil
+	isLastTry       func() (isLast, ok bool) // see deliveryInternals.FollowLastTries
+	excusedFailures atomic.Int32             // see clienthook.StepTries; it needs no lock
 }
 
 // ensureReply returns the reply of d, and creates it if necessary.

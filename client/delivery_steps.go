@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -26,13 +27,15 @@ type Step struct {
 	// Key tells an awaited child from its siblings, and a signal from others of its name. For a failed function, it is the
 	// name of the error's type. For a wait, see SignalName.
 	Key     string
-	Awaited bool // it is the latest step that the job has waited for
+	Awaited bool // it is among the steps that the job has last waited for
 	AddedAt time.Time
 	EndedAt time.Time // zero while the step is open, and if the time is unknown
 	// Duration is how long a function has run, the length of a sleep, or a time-out. For a child that is done, it is the
 	// time until its ack.
 	Duration time.Duration
-	Left     time.Duration // of the sleep or the time-out of an open step; 0 if there is none
+	// Left is what remains of the sleep or the time-out of an open step, or the time until the next try of a function.
+	Left     time.Duration
+	Failures int // the failed tries of a function that will be tried again; 0 if they are unknown
 
 	Uncaught bool // the job has not handled this step's failure, time-out or mistyped signal
 	KeepOpen bool // the job accepts the signal of this wait after its time-out too
@@ -94,44 +97,53 @@ func (c *Client) ListSteps(ctx context.Context, o StepsOptions) (JobSteps, error
 	if o.Queue < 0 || o.Queue >= protocol.MaxQueuesPerTopic || o.MaxValueBytes < 0 {
 		return JobSteps{}, invalid(protocol.OpListSteps, "invalid queue %d or value size %d", o.Queue, o.MaxValueBytes)
 	}
-	return c.listSteps(ctx, &protocol.ListStepsRequest{
+	list, _, err := c.listSteps(ctx, &protocol.ListStepsRequest{
 		Group: o.Group, Topic: o.Topic, Queue: uint16(o.Queue), Offset: o.Offset, Name: o.Name, Forgotten: o.Forgotten,
 		MaxValueBytes: uint32(min(cmp.Or(o.MaxValueBytes, protocol.MaxStepValueBytes), protocol.MaxStepValueBytes)),
 	})
+	return list, err
 }
 
-// listSteps is Client.ListSteps for the holder of a job. name is as in StepsOptions. The list omits failures
-// that are not final, and may omit repeated signals that no wait has read.
+// listSteps is Client.ListSteps for the holder of a job. name is as in StepsOptions. The list may omit
+// repeated signals that no wait has read. Afterwards, the failed tries of steps no longer count for LimitRetries.
 //
 // Errors: those of SaveCheckpoint; ErrTooLarge if the results of its children have filled the job far beyond its limit.
-func (d *Delivery) listSteps(ctx context.Context, name string) (JobSteps, error) {
+func (d *Delivery) listSteps(ctx context.Context, name string) (list JobSteps, tries clienthook.StepTries, err error) {
 	if d.turn == nil && d.session == nil {
-		return d.offline.listSteps(name), nil
+		list, tries = d.offline.listSteps(name)
+	} else if held, heldErr := d.heldForSteps(protocol.OpListSteps); heldErr != nil {
+		err = heldErr
+	} else {
+		list, tries, err = held.session.client.listSteps(ctx, &protocol.ListStepsRequest{
+			Group: held.session.group, Topic: d.Topic, Queue: uint16(d.Queue), Offset: d.Offset, Name: name,
+			MaxValueBytes: protocol.MaxStepValueBytes, Receipt: held.Receipt,
+		})
 	}
-	held, err := d.heldForSteps(protocol.OpListSteps)
-	if err != nil {
-		return JobSteps{}, err
+	if name == "" && tries.Excused > 0 {
+		d.ensureReply().excusedFailures.Store(int32(tries.Excused))
 	}
-	return held.session.client.listSteps(ctx, &protocol.ListStepsRequest{
-		Group: held.session.group, Topic: d.Topic, Queue: uint16(d.Queue), Offset: d.Offset, Name: name,
-		MaxValueBytes: protocol.MaxStepValueBytes, Receipt: held.Receipt,
-	})
+	return list, tries, err
 }
 
-func (c *Client) listSteps(ctx context.Context, r *protocol.ListStepsRequest) (list JobSteps, err error) {
+func (c *Client) listSteps(ctx context.Context, r *protocol.ListStepsRequest) (list JobSteps, tries clienthook.StepTries, err error) {
 	if err := r.Validate(); err != nil {
-		return list, refused(protocol.OpListSteps, err)
+		return list, tries, refused(protocol.OpListSteps, err)
 	}
-	for {
+	for r.WithTries = true; ; {
 		var a protocol.ListStepsAnswer
-		if err := c.link.roundTripAliased(ctx, protocol.OpListSteps, r, &a); err != nil {
-			return JobSteps{}, err
+		x := c.link.newCall(protocol.OpListSteps, 0, 1<<minFrameClass)
+		x.frame.b, x.version3Bytes = r.Append(x.frame.b), r.WithTriesBytes()
+		if err := c.link.doAliased(ctx, x, &a); err != nil {
+			return JobSteps{}, tries, err
 		}
 		if len(r.Receipt) > 0 && a.Bytes > 2*protocol.MaxJobStepBytes { // a worker keeps all values in memory
-			return JobSteps{}, &StatusError{Op: Op(protocol.OpListSteps), Status: StatusTooLarge, Message: protocol.JobIsFull}
+			return JobSteps{}, tries, &StatusError{Op: Op(protocol.OpListSteps), Status: StatusTooLarge, Message: protocol.JobIsFull}
+		}
+		if len(a.Tries) > 0 {
+			tries = clienthook.StepTries{AreCounted: true, Excused: int(a.Excused)}
 		}
 		if list.addPage(&a); a.Next <= r.From {
-			return list, nil
+			return list, tries, nil
 		}
 		r.From = a.Next
 	}
@@ -146,6 +158,9 @@ func (list *JobSteps) addPage(a *protocol.ListStepsAnswer) {
 			if s.Uncaught, s.KeepOpen, s.Unread = x.Uncaught, x.KeepOpen, x.Unread; x.EndedMs != 0 {
 				s.EndedAt = time.UnixMilli(int64(x.EndedMs))
 			}
+		}
+		if i < len(a.Tries) && a.Tries[i].Failures > 0 {
+			s.Failures, s.Left = int(a.Tries[i].Failures), time.Duration(a.Tries[i].RetryInMs)*time.Millisecond
 		}
 		if s.Kind == StepRewind {
 			list.Rewinds++
@@ -285,15 +300,13 @@ func (p *Producer) encodeChild(m *Message) ([]byte, error) {
 }
 
 // forceOutcome makes a Consumer treat this attempt as if its handler had returned err, whatever it does return. It is for
-// libraries whose errors a handler or middleware must not be able to swallow. Only the first call counts, and err must not
+// libraries whose errors a handler or middleware must not be able to swallow. The latest call counts, and err must not
 // be nil.
 func (d *Delivery) forceOutcome(err error) {
 	r := d.ensureReply()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.forced == nil {
-		r.forced = err
-	}
+	r.forced = err
 }
 
 // forcedOutcome returns the error of forceOutcome, or nil.
@@ -307,24 +320,24 @@ func (d *Delivery) forcedOutcome() error {
 	return r.forced
 }
 
-func (d *Delivery) followStepRetries(retries func() (n int, ok bool)) {
+func (d *Delivery) followLastTries(isLastTry func() (isLast, ok bool)) {
 	r := d.ensureReply()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.stepRetries = retries
+	r.isLastTry = isLastTry
 }
 
-// stepRetries returns the limit of the running steps, if it replaces that of the job.
-func (d *Delivery) stepRetries() (n int, ok bool) {
+// isLastTry reports whether the running steps have no retry left. ok is false if no step is running.
+func (d *Delivery) isLastTry() (isLast, ok bool) {
 	r := d.reply.Load()
 	if r == nil {
-		return 0, false
+		return false, false
 	}
 	r.mu.Lock()
-	retries := r.stepRetries
+	isLastTry := r.isLastTry
 	r.mu.Unlock()
-	if retries == nil {
-		return 0, false
+	if isLastTry == nil {
+		return false, false
 	}
-	return retries()
+	return isLastTry()
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/internal/system/errtree"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // Outcome is the result of a handler's work on a message.
@@ -99,6 +100,9 @@ func (d *Delivery) LimitRetries(n int) { d.maxFailures.Store(int32(min(max(n, 0)
 func (d *Delivery) failures() int {
 	if d.hasNewStep.Load() {
 		return 0
+	}
+	if r := d.reply.Load(); r != nil && r.excusedFailures.Load() > 0 {
+		return protocol.CountedFailures(uint8(d.Failures), uint8(r.excusedFailures.Load()))
 	}
 	return d.Failures
 }

@@ -147,7 +147,7 @@ func (p shardedInternals) CompressOnlySmallBodies() {
 // StepSupport returns what the pop has said about the job's steps. Only tests may change it.
 func (d deliveryInternals) StepSupport() *clienthook.StepSupport { return &d.Owner.stepSupport }
 
-func (d deliveryInternals) ListSteps(ctx context.Context, name string) (JobSteps, error) {
+func (d deliveryInternals) ListSteps(ctx context.Context, name string) (JobSteps, clienthook.StepTries, error) {
 	return d.Owner.listSteps(ctx, name)
 }
 
@@ -165,10 +165,8 @@ func (d deliveryInternals) RestartOutput() { d.Owner.restartOutput() }
 
 func (d deliveryInternals) DiscardResult(reason string) { d.Owner.discardResult(reason) }
 
-// IsLastAttemptWith reports what IsLastAttempt would report after LimitRetries(retries).
-func (d deliveryInternals) IsLastAttemptWith(retries int) bool {
-	return d.Owner.isLastAttemptWith(retries)
-}
+// GroupLimit returns the group's limit on failures, or 0 if there is none or it is unknown.
+func (d deliveryInternals) GroupLimit() int { return d.Owner.groupLimit() }
 
 // RetryLimit returns the limit of LimitRetries, or else that of the group.
 func (d deliveryInternals) RetryLimit() (retries int, isLimited bool) {
@@ -183,9 +181,9 @@ func (d deliveryInternals) RetryLimit() (retries int, isLimited bool) {
 // RunAssigned.
 func (d deliveryInternals) IsShuttingDown() bool { return d.Owner.isShuttingDown() }
 
-// FollowStepRetries makes IsLastAttempt use n instead of the limit of LimitRetries, whenever retries returns true.
-func (d deliveryInternals) FollowStepRetries(retries func() (n int, ok bool)) {
-	d.Owner.followStepRetries(retries)
+// FollowLastTries makes IsLastAttempt report isLast, whenever isLastTry returns ok.
+func (d deliveryInternals) FollowLastTries(isLastTry func() (isLast, ok bool)) {
+	d.Owner.followLastTries(isLastTry)
 }
 
 // StallsAt returns when the handler will have made no progress for the group's rule --stalled-after, counted from since at
@@ -198,6 +196,9 @@ func (d deliveryInternals) HoldsKey() bool {
 }
 
 // The remaining operations need no owner, so they work with a nil one.
+
+// RetryDelay returns the delay of RetryAfter in a handler's error, or 0.
+func (deliveryInternals) RetryDelay(err error) time.Duration { return outcomeOf(err, nil).delay }
 
 func (producerInternals) HasRoomFor(m *Message, more []Property) bool { return m.hasRoomFor(more...) }
 

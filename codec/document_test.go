@@ -132,6 +132,8 @@ var documented = []struct {
 	{name: "row 114, STEP", value: StepRow{}},
 	{name: "row 115, STEP_CHILD", value: StepChildRow{}},
 	{name: "row 116, FLAGGED_STEP", value: FlaggedStepRow{}},
+	{name: "row 153, JOB_TRIES", value: JobTriesRow{}},
+	{name: "row 156, STEP_TRIES", value: StepTriesRow{}},
 	{name: "row 117, FINISHED_JOB", value: FinishedJobRow{}},
 	{name: "row 118, FINISHED_STEP", value: FinishedStepRow{}},
 	{name: "row 29, FORMER_TOPIC", value: FormerTopicRow{}},

@@ -334,6 +334,8 @@ func vectors() []vector {
 		stateVector("STEPS_EXPIRE", &StepsExpire{UntilMs: 1}),
 		stateVector("RESET that keeps suspended jobs", &Reset{Sub: 1, Queues: []NewStart{{2, 3}}, KeepSuspended: true}),
 		stateVector("row FLAGGED_STEP", &FlaggedStepRow{StepRow: StepRow{Kind: 3, Hash: 2, Position: 3}, Flags: 4, SignalHash: 6}),
+		stateVector("row JOB_TRIES", &JobTriesRow{Token: 7, Excused: 2}),
+		stateVector("row STEP_TRIES", &StepTriesRow{Failures: 2, Awaited: true}),
 		stateVector("row FINISHED_JOB", &FinishedJobRow{Job: JobPlace{1, 2, 3}, EndedMs: 4}),
 		stateVector("row FINISHED_STEP", &FinishedStepRow{
 			Kind: 6, State: 2, Ending: 1, Flags: 4, Bytes: 5, NameHash: 6, Position: 7, Result: 8, EndedMs: 9,

@@ -337,6 +337,9 @@ const (
 	// ChangeExcused ends the lease of an absent holder as ABANDON does, but counts no loss. The holder can still ack or
 	// reclaim the message. It has no ordinal, and needs format version 14.
 	ChangeExcused ChangeKind = 15
+	// ChangeStillRetrying is like ChangeSuspended, for a job of which a step awaits its retry. The job is retrying until
+	// AtMs, but no failure is counted. It needs format version 16.
+	ChangeStillRetrying ChangeKind = 16
 )
 
 // ChangeEntry is a change to one lease. AtMs is the new deadline or, if the lease ends, the time at which the message

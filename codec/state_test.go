@@ -66,6 +66,7 @@ func stateRecords() []stateRecord {
 		new(KeyHolds), new(LeaseKeys), new(Step), new(StepsEnd), new(StepJobRow), new(StepRow), new(StepChildRow), new(FormerTopicRow),
 		new(Site), new(OtherSites),
 		new(UniqueRule), new(TaskGroups), new(KeyTagRow), new(KeyClassRow), new(TakenKeyRow), new(KeyRecordRow), new(StepsExpire), new(FlaggedStepRow), new(FinishedJobRow), new(FinishedStepRow),
+		new(JobTriesRow), new(StepTriesRow),
 		new(TracedAttempts), new(TracedHistory), new(PastAttemptsRow), new(RetriedRow), new(CheckpointSumsRow),
 		new(TooLate), new(Result), new(ResultsRow),
 		new(CursorRow), new(MessageRow), new(MemoryRow), new(UnseenRow), new(SettledRow), new(EndingsRow), new(PopMarkRow),

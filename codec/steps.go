@@ -58,6 +58,17 @@ const (
 	StepRestoreFailures StepOp = 13 // raises the count of failures of the lease with Token to Ms, and changes no step
 )
 
+// These operations need format version 16.
+const (
+	// StepRetry gives a failure that is not final the step's count of failed tries, Ms, and the time of its next try,
+	// DeadlineMs. The job awaits that time.
+	StepRetry     StepOp = 14
+	StepAwaitOnly StepOp = 15 // makes a sleep, a wait, a gather or a retry the only step that the job awaits
+	StepAwaitAlso StepOp = 16 // adds such a step to those that the job awaits
+	// StepResume makes the retrying job with Token ready, and changes no step. A RETRY_NOW would also make its retries due.
+	StepResume StepOp = 17
+)
+
 // AddsStep reports whether a record with this operation adds a step.
 func (op StepOp) AddsStep() bool { return op == StepAdd || op >= StepFail && op <= StepRewind }
 

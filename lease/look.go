@@ -32,6 +32,7 @@ type Look struct {
 	After                      Cause  // how the last lease ended
 	Retried                    bool   // it was retried as a dead letter, so its start deadline does not apply
 	Suspended                  bool   // it is Waiting for one of its steps, until AtMs at the latest
+	BacksOff                   bool   // it is Waiting after a failure, and is not ready yet
 	HasWaited                  bool   // it has waited for one of its steps, so it has started and its start deadline does not apply
 
 	unsuccessful bool // see AwaitsRetry
@@ -63,6 +64,7 @@ func (t *Table) Look(slot uint32, queue uint16, offset uint64) (l Look) {
 		Failures: e.failures, Expiries: e.expiries, Losses: e.losses, SinceMs: e.sinceMs, AtMs: e.atMs,
 		After: e.ending.cause(), Retried: t.wasRetried(e), unsuccessful: e.unsuccessful(),
 		Suspended: e.suspended(), HasWaited: t.hasWaited(e),
+		BacksOff: e.state == requeued && e.ending == endedFailed && !e.ready,
 	}
 	switch {
 	case e.cancelled():

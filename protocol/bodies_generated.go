@@ -2831,10 +2831,23 @@ func (m *ListStepsAnswer) Append(dst []byte) []byte {
 		dst = appendBool(dst, x.KeepOpen)
 		dst = appendBool(dst, x.Unread)
 	}
-	if !m.Finished {
+	if !m.Finished && len(m.Tries) == 0 {
 		return dst
 	}
 	dst = appendBool(dst, m.Finished)
+	if len(m.Tries) == 0 {
+		return dst
+	}
+	dst = appendCount(dst, len(m.Tries))
+	for i := range m.Tries {
+		x := &m.Tries[i]
+		dst = append(dst, x.Failures)
+		dst = appendU64(dst, x.RetryInMs)
+	}
+	if m.Excused == 0 {
+		return dst
+	}
+	dst = append(dst, m.Excused)
 	return dst
 }
 
@@ -2887,8 +2900,31 @@ func (m *ListStepsAnswer) Decode(b []byte) error {
 		m.Finished = false
 	} else {
 		m.Finished = r.bool("finished")
-		if !m.Finished {
+		if !m.Finished && len(r.b) == 0 {
 			r.fail(Invalid, "finished", 0, "is present but false")
+		}
+	}
+	if len(r.b) == 0 {
+		m.Tries = m.Tries[:0]
+	} else {
+		m.Tries = resize(m.Tries, r.count("tries", 9, MaxStepEntries))
+		for i := range m.Tries {
+			r.entry("tries", i)
+			x := &m.Tries[i]
+			x.Failures = r.u8("failures")
+			x.RetryInMs = r.u64("retry in ms")
+		}
+		r.list = ""
+		if len(m.Tries) == 0 {
+			r.fail(Invalid, "tries", 0, "is present but empty")
+		}
+	}
+	if len(r.b) == 0 {
+		m.Excused = 0
+	} else {
+		m.Excused = r.u8("excused")
+		if m.Excused == 0 {
+			r.fail(Invalid, "excused", 0, "is present but zero")
 		}
 	}
 	return r.done()
@@ -2904,10 +2940,14 @@ func (m *ListStepsRequest) Append(dst []byte) []byte {
 	dst = appendU32(dst, m.MaxValueBytes)
 	dst = appendShort(dst, m.Name)
 	dst = appendShort(dst, m.Receipt)
-	if !m.Forgotten {
+	if !m.Forgotten && !m.WithTries {
 		return dst
 	}
 	dst = appendBool(dst, m.Forgotten)
+	if !m.WithTries {
+		return dst
+	}
+	dst = appendBool(dst, m.WithTries)
 	return dst
 }
 
@@ -2926,8 +2966,16 @@ func (m *ListStepsRequest) Decode(b []byte) error {
 		m.Forgotten = false
 	} else {
 		m.Forgotten = r.bool("forgotten")
-		if !m.Forgotten {
+		if !m.Forgotten && len(r.b) == 0 {
 			r.fail(Invalid, "forgotten", 0, "is present but false")
+		}
+	}
+	if len(r.b) == 0 {
+		m.WithTries = false
+	} else {
+		m.WithTries = r.bool("with_tries")
+		if !m.WithTries {
+			r.fail(Invalid, "with_tries", 0, "is present but false")
 		}
 	}
 	return r.done()

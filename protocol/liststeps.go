@@ -5,7 +5,7 @@ import "cmp"
 // ListStepsRequest asks for a page of the steps of a job, in the order in which they were stored.
 //
 //wire:layout "LIST_STEPS request" snake_case Group:name Topic:name Queue Offset From MaxValueBytes Name Receipt
-//wire:layout Forgotten:optional
+//wire:layout Forgotten:placeholder WithTries:optional
 type ListStepsRequest struct {
 	Group  string
 	Topic  string
@@ -19,12 +19,26 @@ type ListStepsRequest struct {
 	Receipt []byte
 	// Forgotten selects instead what a retry from the step Name would forget. It needs FeatureStepRecovery.
 	Forgotten bool
+	// WithTries asks for ListStepsAnswer.Tries, and for the failures that are not final even with a Receipt. It needs version 3.
+	// A request with a Receipt is refused without it if the job awaits several steps.
+	WithTries bool
+}
+
+// WithTriesBytes returns the length of the encoded request's end that exists only because of WithTries.
+func (m *ListStepsRequest) WithTriesBytes() int {
+	switch {
+	case !m.WithTries:
+		return 0
+	case m.Forgotten:
+		return 1
+	}
+	return 2
 }
 
 // ListStepsAnswer is a page of steps. A job that has finished has none, except with FeatureStepRecovery.
 //
 //wire:layout "LIST_STEPS answer" Full Bytes Next Rows:max=MaxStepEntries Details:max=MaxStepEntries,optional
-//wire:layout Finished:optional
+//wire:layout Finished:placeholder Tries:max=MaxStepEntries,optional Excused:optional
 type ListStepsAnswer struct {
 	Full  bool   // as in StepAnswer
 	Bytes uint64 // what counts for MaxJobStepBytes
@@ -33,6 +47,17 @@ type ListStepsAnswer struct {
 
 	Details  []StepDetail // one for each row; only with FeatureStepRecovery
 	Finished bool         // the job has finished; only after Details
+
+	Tries   []StepTries // one for each row; only for WithTries, and once the log has format version 16
+	Excused uint8       // how many of the job's failures were failed tries of its steps; only after Tries
+}
+
+// StepTries completes a StepRow. It is zero unless ScheduleRetry has counted the failure of that step.
+//
+//wire:layout Failures RetryInMs
+type StepTries struct {
+	Failures  uint8  // its failed tries
+	RetryInMs uint64 // the time until its next try; 0 if that is due
 }
 
 // StepDetail completes a StepRow.
@@ -52,7 +77,7 @@ type StepDetail struct {
 type StepRow struct {
 	Kind    StepKind
 	State   StepState
-	Awaited bool // it is the latest step that the job has waited for
+	Awaited bool // it is among the steps that the job has last waited for
 	Name    string
 	Key     string // StepEntry.Key or SignalRequest.Key
 	AddedMs uint64 // when it was stored, in ms since 1970

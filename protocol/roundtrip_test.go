@@ -140,7 +140,12 @@ func randomiseRecords(rng *rand.Rand, m any) {
 			m.HoldupText = ""
 		}
 	case *ListStepsAnswer:
-		m.Finished = m.Finished && len(m.Details) > 0
+		if len(m.Details) == 0 {
+			m.Finished, m.Tries = false, nil
+		}
+		if len(m.Tries) == 0 {
+			m.Excused = 0
+		}
 	case *LeaseRow:
 		m.Receipt = countingBytes(byte(rng.Uint32()), ReceiptBytes)
 		m.Steps &= knownStepFlags

@@ -2,6 +2,7 @@ package protocol
 
 import (
 	"fmt"
+	"math"
 	"unicode/utf8"
 )
 
@@ -113,6 +114,27 @@ const (
 	RestoreFailures StepOp = 13
 )
 
+// A broker refuses these operations with UNSUPPORTED until its log has format version 16.
+const (
+	// ScheduleRetry follows NoteFailure. It stores the one byte of Data as the number of the step's failed tries, and makes the
+	// job await the next try. That is due after Ms, or after the group's back-off if Ms is 0. If the lease then ends with a
+	// failure, that failure does not count for the job, which is retrying until it can continue.
+	ScheduleRetry StepOp = 14
+	// AwaitOnly makes a stored sleep, wait, gather or retry the only step that the job awaits.
+	AwaitOnly StepOp = 15
+	// AwaitAlso adds such a step to those that the job awaits.
+	AwaitAlso StepOp = 16
+)
+
+// CountedFailures returns how many of a job's failures count for its limits, if some were failed tries of its steps. A
+// count that has saturated counts in full, so that it still reaches every limit.
+func CountedFailures(all, excused uint8) int {
+	if all == math.MaxUint8 {
+		return int(all)
+	}
+	return max(int(all)-int(excused), 0)
+}
+
 // AddsStep reports whether the operation can add a step that counts as progress of the job.
 func (op StepOp) AddsStep() bool {
 	return op <= AddChild || op == SaveFailure || op == AwaitSignalKeepOpen
@@ -186,8 +208,8 @@ func (m *StepEntry) Validate() error {
 		return err
 	}
 	switch {
-	case m.Op < SaveValue || m.Op > RestoreFailures:
-		return invalid(uint64(RestoreFailures), "step %q has the unknown operation %d", m.Name, m.Op)
+	case m.Op < SaveValue || m.Op > AwaitAlso:
+		return invalid(uint64(AwaitAlso), "step %q has the unknown operation %d", m.Name, m.Op)
 	case len(m.Key) > MaxFieldBytes:
 		return invalid(MaxFieldBytes, "a key of step %q has %d bytes, but the limit is %d", m.Name, len(m.Key), MaxFieldBytes)
 	case m.Key != "" && !m.Op.takesKey():
@@ -196,6 +218,8 @@ func (m *StepEntry) Validate() error {
 		return CheckStepName(m.Key)
 	case m.Ms > MaxStepMs:
 		return invalid(MaxStepMs, "the time of step %q is more than 100 years", m.Name)
+	case m.Op == ScheduleRetry && (len(m.Data) != 1 || m.Data[0] == 0):
+		return invalid(0, "the retry of step %q needs one byte of data with the number of its failed tries", m.Name)
 	case m.Op == SendChild || m.Op == AddChild:
 		return CheckName("topic", m.Topic)
 	case m.Op == CloseChild && len(m.Data) > MaxFieldBytes:

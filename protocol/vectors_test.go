@@ -100,7 +100,7 @@ func words(name string) string {
 }
 
 func describe(b *strings.Builder, name string, v reflect.Value) {
-	if (name == "origin" || name == "origins") && v.Len() == 0 { // the body ends before the field
+	if (name == "origin" || name == "origins" || name == "tries") && v.Len() == 0 { // the body ends before the field
 		return
 	}
 	if bytes, ok := v.Interface().([]byte); ok {
@@ -656,6 +656,11 @@ func vectors() []vector {
 			Rows:    []StepRow{{Kind: StepWait, State: StepTimedOut, Name: "turn", Key: "chat", AddedMs: 1000, Ms: 500}},
 			Details: []StepDetail{{EndedMs: 1500, KeepOpen: true}}, Finished: true,
 		}).of("STEP_RECOVERY").of("a finished job"),
+		request("LIST_STEPS", OpListSteps, &ListStepsRequest{Group: "tasks", Topic: "tasks", Offset: 17, WithTries: true}).of("tries"),
+		answer("LIST_STEPS", OpListSteps, &ListStepsAnswer{
+			Rows:    []StepRow{{Kind: StepRun, State: StepFailed, Name: "charge", AddedMs: 1000, Ms: 12}},
+			Details: []StepDetail{{EndedMs: 1000}}, Tries: []StepTries{{2, 8000}}, Excused: 2,
+		}).of("STEP_RECOVERY").of("tries").of("excused failures"),
 		request("RESUME_JOB", OpResumeJob, &ResumeJobRequest{
 			Group: "tasks", Topic: "tasks", Queue: 3, Offset: 17, MessageID: [16]byte{5, 8: 64}, FromStep: "reserve",
 		}),

@@ -22,8 +22,8 @@ import (
 // A branch is like the job's function: it may call several steps, with the context that it receives, and it starts again in
 // every replay. Parallel itself saves nothing, and the names of steps must be unique in the whole job.
 //
-// If a branch must wait or has a step to retry, the others go on, and Parallel then returns that error. A sleep or a wait for a
-// signal rejects the job if another branch waits at the same time. The branches share the job's count of failures.
+// If a branch must wait or has a step to retry, the others go on, and Parallel then returns that error. The job resumes
+// when any of its branches can continue.
 //
 // Errors: a *FailedError if branches have returned one, which is the same in every replay. Its field Branches has their
 // errors, and Parallel also returns the values of the other branches. Any other error of a branch is returned instead, without

@@ -139,7 +139,6 @@ func TestOneRetryOfTheDeadJobRepeatsEveryFailedBranch(t *testing.T) {
 
 func TestMistakesInBranchesRejectTheJob(t *testing.T) {
 	for reason, second := range map[string]func(job, branch context.Context) error{
-		"wait at the same time":    func(_, branch context.Context) error { return step.Sleep(branch, "second", nap) },
 		`"first" is used twice`:    func(_, branch context.Context) error { return step.Sleep(branch, "first", nap) },
 		"does not use the context": func(job, _ context.Context) error { return step.Sleep(job, "second", nap) },
 	} {

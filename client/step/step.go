@@ -100,11 +100,11 @@ func markedCaller() string {
 }
 
 // Run returns the value that is saved under name. If there is none, it calls f and saves its value, as durably as an ack.
-// Run always returns the value as it is decoded from JSON, also the first time. It never suspends the job.
+// Run always returns the value as it is decoded from JSON, also the first time.
 //
-// While the step has retries left, an error of f ends the attempt as a suspension does, and the job starts again after its
-// back-off or client.RetryAfter. The step has task.StepRetries, or else the retries of its job, or else 25 tries. To react to
-// a particular error, inspect it inside f, and return a value or a client.ErrReject.
+// While the step has retries left, an error of f ends the attempt as a suspension does, and f runs again after the step's
+// back-off or client.RetryAfter. Until then, the step suspends its branch. It has task.StepRetries, or else the retries of its
+// job, or else 25 tries. To react to a particular error, inspect it inside f, and return a value or a client.ErrReject.
 //
 // The deadline of ctx counts as a time-out of the try. A panic fails the job's attempt as usual. If the job's own code cancels
 // ctx while f runs, Run returns what f returns. Any further new step then rejects the job, unless f has succeeded in the

@@ -293,7 +293,8 @@ func (l *Loader) loadRow(kind codec.RowKind, b []byte) error {
 		return nil
 	case codec.RowShare, codec.RowMember:
 		return l.assigned.Row(kind, b)
-	case codec.RowStepJob, codec.RowStep, codec.RowStepChild, codec.RowFlaggedStep, codec.RowFinishedJob, codec.RowFinishedStep:
+	case codec.RowStepJob, codec.RowStep, codec.RowStepChild, codec.RowFlaggedStep, codec.RowFinishedJob, codec.RowFinishedStep,
+		codec.RowJobTries, codec.RowStepTries:
 		return l.steps.Row(kind, b)
 	case codec.RowUsers, codec.RowUser:
 		return l.st.Users.Load(kind, b)

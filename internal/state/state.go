@@ -256,6 +256,7 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 	case *codec.StepsExpire:
 		st.Steps.Expire(r)
 	case *codec.RetryNow:
+		st.retryStepsNow(r)
 		st.Leases.RetryNow(r)
 	case *codec.TooLate:
 		st.Leases.TooLate(r, h.LeaseMs)

@@ -87,8 +87,13 @@ func (st *State) awaitedIn(sub uint32) []codec.ChildPlace {
 }
 
 func (st *State) applyStep(h *codec.Header, r *codec.Step) {
-	if r.Op == codec.StepRestoreFailures {
+	switch r.Op {
+	case codec.StepRestoreFailures:
 		st.Leases.RestoreFailures(r.Job, r.Token, uint8(r.Ms))
+		return
+	case codec.StepResume:
+		job := codec.HeldMessage{Queue: r.Job.Queue, Offset: r.Job.Offset, Token: r.Token}
+		st.Leases.RetryNow(&codec.RetryNow{Sub: r.Job.Sub, Messages: []codec.HeldMessage{job}})
 		return
 	}
 	if r.Op.AddsStep() && r.Token != 0 {
@@ -135,6 +140,15 @@ func (st *State) retrySteps(h *codec.Header, r *codec.Retry) {
 		}
 		if hasJobs {
 			st.Steps.Retried(codec.JobPlace{Sub: r.Sub, Queue: m.Queue, Offset: m.Offset}, h.WallMs)
+		}
+	}
+}
+
+// retryStepsNow passes an early retry on to the steps of the jobs.
+func (st *State) retryStepsNow(r *codec.RetryNow) {
+	if hasJobs, _ := st.stepsIn(r.Sub); hasJobs {
+		for _, m := range r.Messages {
+			st.Steps.RetriedNow(codec.JobPlace{Sub: r.Sub, Queue: m.Queue, Offset: m.Offset})
 		}
 	}
 }

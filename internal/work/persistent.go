@@ -279,9 +279,10 @@ func (c *child) handle(ctx context.Context, l *lease) error {
 	defer c.leases.add(l)()
 	fields := newJobLine(number, d, smallBody)
 	if l.steps != nil {
-		fields.NextIsNew, fields.StepRecovery, fields.SavesHandled = l.steps.attempt.NextIsNew(), true, true
-		_, fields.AtGroupLimit = l.steps.attempt.Tries()
-		fields.LastTry = l.steps.attempt.IsLastTry(nil)
+		fields.NextIsNew = l.steps.attempt.NextIsNew() && d.Failures == 0 // the line's failures are not those of a new step
+		fields.StepRecovery, fields.SavesHandled = true, true
+		_, fields.AtGroupLimit = l.steps.attempt.Tries("")
+		fields.LastTry = l.steps.attempt.IsLastTry("", nil)
 	}
 	line := encodeLine(fields)
 	c.mu.Lock()

@@ -57,7 +57,7 @@ func (r *runner) withSteps(h handler, declared stepTags) handler {
 		l.steps.lastErrorType = func(step string) (string, error) { return r.lastErrorType(ctx, l, step) }
 		l.steps.timers.ctx, l.steps.timers.cancel = ctx, cancel
 		l.steps.timers.shouldStopWaiting = func(began time.Time, late *stepLine) bool {
-			return a.ShouldStopWaiting(began, a.IsLastTry(late.Retries))
+			return a.ShouldStopWaiting(began, a.IsLastTry(late.Name, late.Retries))
 		}
 		return l.steps.finish(h(ctx, l))
 	}
@@ -187,12 +187,16 @@ func (s *jobSteps) serve(line *stepLine, send func(*stepReply)) error {
 			reply.OnlyBranch = branch.IsPausedAlone()
 			reply.LastAttempt, reply.Rewinds = s.delivery.IsLastAttempt(), s.attempt.Rewinds()
 			if s.attempt.ReportsFailures {
-				reply.Failures, reply.AtGroupLimit = s.attempt.Tries()
-				reply.LastTry = s.attempt.IsLastTry(nil)
+				name := ""
+				if line.Op == "begin" {
+					name = line.Name
+				}
+				reply.Failures, reply.AtGroupLimit = s.attempt.Tries(name)
+				reply.LastTry = s.attempt.IsLastTry(name, nil)
 			}
 			s.replying.Lock()
 			defer s.replying.Unlock()
-			reply.NextIsNew = s.attempt.NextIsNew()
+			reply.NextIsNew = s.attempt.NextIsNew() && reply.Failures == 0
 			send(reply)
 		}
 	}()

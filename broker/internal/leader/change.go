@@ -130,19 +130,17 @@ func (ls *leases) change(o *Request) {
 			res.Status, res.BudgetMs = protocol.Invalid, g.Rules.MaxInvisibleMs
 		default:
 			cause, invisibleMs := x.Cause, int64(x.InvisibleMs)
-			if cause == protocol.CauseSuspended {
-				invisibleMs = ls.steps.SuspensionMs(&t.receipt)
-			}
 			declines := cause == protocol.CausePostponed && invisibleMs > 0 && ls.planner.declinesTask(s.Slot, &t.receipt, nowMs)
 			if declines {
 				cause, invisibleMs = protocol.CauseUnseen, 0
 			} else if cause == protocol.CausePostponed && invisibleMs > 0 {
 				invisibleMs = ls.planner.postponementMs(rec.Sub, nowMs, invisibleMs, int64(g.Rules.MaxInvisibleMs))
 			}
-			c := ls.State.Leases.CheckChange(&t.receipt, lease.Change{
-				Ordinal: x.Ordinal, Cause: cause,
-				InvisibleMs: invisibleMs, MaxFailures: maxFailures, Full: full,
-			}, g.Rules.Of(t.receipt.Token), nowMs, ls.rnd)
+			change := lease.Change{
+				Ordinal: x.Ordinal, Cause: cause, InvisibleMs: invisibleMs, MaxFailures: maxFailures, Full: full,
+			}
+			ls.steps.CompleteChange(&t.receipt, &change)
+			c := ls.State.Leases.CheckChange(&t.receipt, change, g.Rules.Of(t.receipt.Token), nowMs, ls.rnd)
 			restores := c.Lost && c.Entry.Kind <= codec.ChangeShortened
 			if restores && c.Apply {
 				ls.flushChange(rec) // apply this request's earlier releases before checking the limits
@@ -208,7 +206,7 @@ func (ls *leases) changeEnds(s *heartbeat.Session, sub uint32, x *codec.ChangeEn
 	case codec.ChangeFailed:
 	case codec.ChangeRejected:
 		end = codec.AttemptRejected
-	case codec.ChangeSuspended:
+	case codec.ChangeSuspended, codec.ChangeStillRetrying:
 		ls.noteSuspension(sub, x)
 		return
 	default:
@@ -233,7 +231,7 @@ func (ls *leases) countChange(group uint32, c *lease.Changed) {
 	case c.Apply && c.Entry.Kind == codec.ChangeRenewed:
 		ls.Stats.Renewals.Add(1)
 		ls.Measures.Of(group).Renewals++
-	case c.Apply && c.Entry.Kind == codec.ChangeSuspended:
+	case c.Apply && (c.Entry.Kind == codec.ChangeSuspended || c.Entry.Kind == codec.ChangeStillRetrying):
 		ls.Stats.Suspensions.Add(1)
 	case c.Apply && c.Entry.Kind != codec.ChangeShortened:
 		ls.Stats.Releases.Add(1)

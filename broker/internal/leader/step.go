@@ -39,7 +39,8 @@ func (ls *leases) step(o *Request) {
 	}
 	ls.stalls.markProgress(s.Slot, ls.NowMs())
 	wasSuspect := ls.State.Leases.RunsAlone(s.Slot)
-	ls.steps.Change(&o.Request, r, &t.receipt)
+	g, _ := ls.State.Sessions.GroupByID(s.Group)
+	ls.steps.Change(&o.Request, r, &t.receipt, steps.BackOff{Rules: g.Rules.Of(t.receipt.Token), Rand: ls.rnd})
 	if wasSuspect { // a new step resets the job's session losses
 		ls.waiting.WakeSession(s.Slot)
 	}

@@ -2,9 +2,7 @@
 package memsteps
 
 import (
-	"cmp"
 	"fmt"
-	"math"
 	"slices"
 	"sync"
 	"time"
@@ -49,7 +47,8 @@ type Store struct {
 	mu                              sync.Mutex
 	rows                            []*row
 	byKey                           map[rowKey]*row
-	awaited                         *row // in the latest attempt; of several, the first to time out
+	awaited                         []*row // in the latest attempt
+	retries                         retries
 	steps, childRows, signals, size int
 }
 
@@ -71,21 +70,21 @@ func New(clock *Clock, children Children) *Store { return &Store{Clock: clock, c
 func (s *Store) HasSteps() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.steps > 0
+	return s.steps > 0 || len(s.retries.failures) > 0
 }
 
-// BeginAttempt forgets which step the job has waited for.
+// BeginAttempt forgets which steps the job has waited for.
 func (s *Store) BeginAttempt() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.awaited = nil
+	s.awaited, s.retries.isScheduled = nil, false
 }
 
 func (s *Store) isFull() bool {
 	return s.steps >= protocol.MaxJobSteps || s.size >= protocol.MaxJobStepBytes
 }
 
-// List returns the steps as the broker lists them for the holder of a job.
+// List returns the steps, without the failures that are not final.
 func (s *Store) List(name string) (list client.JobSteps) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -156,8 +155,16 @@ func (s *Store) Change(changes []plumbing.StepChange) (results []protocol.StepRe
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, x := range changes {
-		if x.Op == protocol.NoteFailure || x.Op == protocol.MarkUncaught || x.Op == protocol.RestoreFailures {
-			results = append(results, protocol.StepResult{State: protocol.StepDone}) // a test has no operator
+		switch x.Op {
+		case protocol.ScheduleRetry:
+			s.retries.schedule(x.Name, int(x.Value[0]))
+			results = append(results, protocol.StepResult{State: protocol.StepFailed, Added: true})
+			continue
+		case protocol.AwaitOnly, protocol.AwaitAlso:
+			results = append(results, s.await(x))
+			continue
+		case protocol.NoteFailure, protocol.MarkUncaught, protocol.RestoreFailures: // a test has no operator
+			results = append(results, protocol.StepResult{State: protocol.StepDone})
 			continue
 		}
 		key := rowKey{kind: kindOfOp[x.Op], name: x.Name}
@@ -169,6 +176,7 @@ func (s *Store) Change(changes []plumbing.StepChange) (results []protocol.StepRe
 			if r, err = s.add(key, x); err != nil {
 				return nil, false, err
 			}
+			s.retries.noteNewStep(x.Name)
 		}
 		switch x.Op {
 		case protocol.StartSleep, protocol.AwaitSignal, protocol.AwaitSignalKeepOpen, protocol.AwaitChildren:
@@ -176,8 +184,8 @@ func (s *Store) Change(changes []plumbing.StepChange) (results []protocol.StepRe
 				s.cancelChildren(r, protocol.StepTimedOut)
 				r.State = client.StepTimedOut
 			}
-			if r.State == client.StepOpen && (s.awaited == nil || cmp.Or(r.deadline, math.MaxInt64) < cmp.Or(s.awaited.deadline, math.MaxInt64)) {
-				s.awaited = r
+			if r.State == client.StepOpen {
+				s.awaited = append(s.awaited, r)
 			}
 		case protocol.CloseChild:
 			if r.State == client.StepFailed {
@@ -294,27 +302,4 @@ func (s *Store) Signal(name, signalKey string, value []byte) (duplicate bool, er
 	s.insert(key, value).Unread = true
 	s.refresh(wait)
 	return false, nil
-}
-
-// Waiting describes the step that has suspended a job.
-type Waiting struct {
-	Name     string // of the step or its signal; empty if no step of the latest attempt has waited
-	IsOver   bool   // the job can resume
-	Deadline time.Duration
-	Children []client.MessageID // those that are open
-}
-
-// Waiting returns what the latest attempt waits for.
-func (s *Store) Waiting() Waiting {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	r := cmp.Or(s.awaited, new(row))
-	s.refresh(r)
-	w := Waiting{Name: r.SignalName(), IsOver: r.State != client.StepOpen || s.isOverdue(r), Deadline: r.deadline}
-	for _, gather := range s.rows {
-		for _, c := range s.openChildren(gather) {
-			w.Children = append(w.Children, c.ID)
-		}
-	}
-	return w
 }

@@ -78,8 +78,8 @@ func (q *Queue) resumeAll() {
 // deadlines returns the earliest and the latest deadline of the suspended jobs, or zeros.
 func (q *Queue) deadlines() (first, last time.Duration) {
 	for _, e := range q.suspendedJobs() {
-		deadline := e.steps.Waiting().Deadline
-		first, last = earlier(first, deadline), max(last, deadline)
+		waiting := e.steps.Waiting()
+		first, last = earlier(first, waiting.Deadline), max(last, waiting.LastDeadline)
 	}
 	return first, last
 }

@@ -409,7 +409,7 @@ func (q *Queue) stateAfter(e *entry, r *clienttest.Report) string {
 		q.t.Errorf("tasktest: task %q failed with the arguments %.200s: %v\n%sIf the test expects this, set Queue.AllowFailures.",
 			e.Task, e.Body, r.Err, r.Traceback)
 		return dead
-	case r.Outcome == client.OutcomeRejected, e.stored.Failures >= q.maxFailures(e.stored.Topic):
+	case r.Outcome == client.OutcomeRejected, e.steps.CountedFailures(e.stored.Failures) >= q.maxFailures(e.stored.Topic):
 		return dead
 	case r.Outcome == client.OutcomeReturned: // no failure was counted, so no limit would end these attempts
 		return retrying

@@ -196,7 +196,7 @@ var changeKinds = map[codec.ChangeKind]string{
 	codec.ChangePostponed: "postponed", codec.ChangeTaken: "taken back", codec.ChangeUnseen: "released unseen", codec.ChangeRejected: "rejected", codec.ChangeTooLate: "too late to begin",
 	codec.ChangeExtended: "extended", codec.ChangeFitted: "as long as its message asks", codec.ChangeStalled: "taken from a stalled holder",
 	codec.ChangeSuspended: "suspended", codec.ChangeLost: "lost", codec.ChangeProgressed: "has made progress",
-	codec.ChangeExcused: "lost, but not counted",
+	codec.ChangeExcused: "lost, but not counted", codec.ChangeStillRetrying: "still retrying",
 }
 
 var endCauses = map[codec.EndCause]string{codec.EndExpired: "expired", codec.EndFenced: "fenced", codec.EndLeft: "left"}

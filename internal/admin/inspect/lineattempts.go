@@ -66,6 +66,8 @@ var stepOps = map[codec.StepOp]string{
 	codec.StepAdd: "add", codec.StepAwait: "await", codec.StepTimeOut: "time out", codec.StepClose: "close", codec.StepCopy: "copy",
 	codec.StepFail: "fail", codec.StepNote: "note the failure of", codec.StepKeepOpen: "add and keep open", codec.StepReplace: "replace",
 	codec.StepRewind: "add", codec.StepUncaught: "mark as uncaught", codec.StepWake: "wake", codec.StepRestoreFailures: "restore the failures of",
+	codec.StepRetry: "schedule the retry of", codec.StepAwaitOnly: "await only", codec.StepAwaitAlso: "also await",
+	codec.StepResume: "resume the job of",
 }
 
 // messages lists the messages of one subscription that a record concerns. what summarizes the record.

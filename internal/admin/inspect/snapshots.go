@@ -82,6 +82,8 @@ func newRows() map[codec.RowKind]row {
 		codec.RowStep:            new(codec.StepRow),
 		codec.RowStepChild:       new(codec.StepChildRow),
 		codec.RowFlaggedStep:     new(codec.FlaggedStepRow),
+		codec.RowJobTries:        new(codec.JobTriesRow),
+		codec.RowStepTries:       new(codec.StepTriesRow),
 		codec.RowFinishedJob:     new(codec.FinishedJobRow),
 		codec.RowFinishedStep:    new(codec.FinishedStepRow),
 		codec.RowDelay:           new(codec.DelayRow),

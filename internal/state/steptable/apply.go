@@ -12,10 +12,15 @@ import (
 
 // Step applies the STEP record at a log position.
 func (t *Table) Step(r *codec.Step, position uint64) {
+	if r.Op.AddsStep() && r.Token != 0 {
+		t.resetExcused(r)
+	}
 	i := t.findStep(r.Job, r.Hash)
 	switch {
 	case r.Op == codec.StepNote && i != 0 && t.steps.Rows.At(i).has(flagNoted):
 		t.overwrite(i, r, position)
+		s := t.steps.Rows.Mut(i)
+		s.failures, s.deadlineMs = 0, 0
 	case r.Op == codec.StepReplace && t.replaceSignal(i, r, position):
 	case r.Op.AddsStep() && r.Op != codec.StepReplace && (i == 0 || t.steps.Rows.At(i).has(flagNoted)):
 		t.add(r, position)
@@ -56,7 +61,7 @@ func (t *Table) add(r *codec.Step, position uint64) {
 	c := child{topic: r.Child.Topic, queue: r.Child.Queue, offset: r.Child.Offset, step: i, gather: gather}
 	switch kind {
 	case protocol.StepSleep, protocol.StepWait:
-		t.jobs.Rows.Mut(j).awaited = i
+		t.awaitLatest(i, r)
 		t.watchDeadline(i)
 	case protocol.StepSignal:
 		t.noteChange(Entry{index: j})
@@ -113,7 +118,14 @@ func (t *Table) change(i uint32, r *codec.Step, position uint64) bool {
 	s := t.steps.Rows.Mut(i)
 	switch {
 	case r.Op == codec.StepAwait && canBeAwaited(s.kind):
-		t.jobs.Rows.Mut(s.job).awaited = i
+		t.awaitLatest(i, r)
+	case r.Op == codec.StepRetry && s.has(flagNoted):
+		t.scheduleRetry(i, r)
+	case r.Op == codec.StepAwaitOnly && s.canBeAwaitedWithOthers():
+		t.clearAwaited(s.job)
+		t.addAwaited(i, r)
+	case r.Op == codec.StepAwaitAlso && s.canBeAwaitedWithOthers():
+		t.addAwaited(i, r)
 	case r.Op == codec.StepTimeOut && s.kind == protocol.StepWait && s.link == 0:
 		s.timedOut = true
 		t.noteChange(Entry{index: s.job})

@@ -20,8 +20,9 @@ type Entry struct {
 // Work is what checks have found. If an entry was checked twice, its work appears twice.
 type Work struct {
 	Resume  []codec.JobPlace   // suspended jobs whose step can continue
+	Hurry   []codec.JobPlace   // retrying jobs that can continue
 	Overdue []codec.JobPlace   // open jobs that have TimeOuts
-	Timers  []Timer            // open jobs that may become overdue
+	Timers  []Timer            // open jobs that may become overdue, or be able to continue
 	Retry   []codec.ChildPlace // dead children whose parent was retried
 	Cancel  []codec.ChildPlace // open or dead children that nothing awaits any more
 	Late    []codec.ChildPlace // children that have missed their start deadline
@@ -40,7 +41,7 @@ func JobEntry(job uint32) Entry { return Entry{index: job} }
 // Reset empties w and keeps its memory.
 func (w *Work) Reset() {
 	*w = Work{
-		w.Resume[:0], w.Overdue[:0], w.Timers[:0], w.Retry[:0], w.Cancel[:0], w.Late[:0],
+		w.Resume[:0], w.Hurry[:0], w.Overdue[:0], w.Timers[:0], w.Retry[:0], w.Cancel[:0], w.Late[:0],
 		codec.StepsEnd{Jobs: w.End.Jobs[:0], Children: w.End.Children[:0]},
 	}
 }
@@ -101,13 +102,27 @@ func (t *Table) checkJob(ji uint32, nowMs int64, w *Work) (cost int) {
 		t.updateDue(ji, nowMs)
 		j = t.jobs.Rows.At(ji)
 	}
+	nextMs := int64(never)
 	if l.IsOpen() && hasPassed(j.dueMs, nowMs) {
 		w.Overdue = append(w.Overdue, j.place())
 	} else if l.IsOpen() && j.dueMs != 0 {
-		w.Timers = append(w.Timers, Timer{ji, j.dueMs})
+		nextMs = j.dueMs
 	}
-	if l.Suspended && t.canContinue(j, nowMs) {
-		w.Resume = append(w.Resume, j.place())
+	if l.Suspended || l.BacksOff && l.Token == j.retryToken {
+		switch atMs := t.resumptionMs(ji, nowMs); {
+		case atMs <= nowMs && l.Suspended:
+			w.Resume = append(w.Resume, j.place())
+		case atMs <= nowMs:
+			w.Hurry = append(w.Hurry, j.place())
+		case j.numAwaited > 1: // the end of a step may have brought the time forward
+			nextMs = min(nextMs, atMs)
+		}
+		if j.numAwaited > 0 {
+			cost += j.numRows()
+		}
+	}
+	if nextMs != never {
+		w.Timers = append(w.Timers, Timer{ji, nextMs})
 	}
 	return cost
 }
@@ -194,38 +209,6 @@ func (t *Table) Sweep(from Entry, budget int, nowMs int64, w *Work) (next Entry,
 		}
 		cost += t.Check(e, nowMs, w)
 	}
-}
-
-// maxSuspensionMs is how long a job is suspended if its step has no deadline. It then suspends again.
-const maxSuspensionMs = 365 * 24 * 60 * 60 * 1000
-
-// SuspensionMs returns for how long a job that suspends now must wait at most, or 0 if it can continue at once.
-func (t *Table) SuspensionMs(p codec.JobPlace, nowMs int64) int64 {
-	i := t.findJob(p)
-	if i == 0 || t.canContinue(t.jobs.Rows.At(i), nowMs) {
-		return 0
-	}
-	if deadlineMs := t.steps.Rows.At(t.jobs.Rows.At(i).awaited).deadlineMs; deadlineMs != 0 {
-		return min(deadlineMs-nowMs+1, maxSuspensionMs) // the lease clock and the delay clock round differently
-	}
-	return maxSuspensionMs
-}
-
-// canContinue reports whether the step that j awaits no longer needs it to wait.
-func (t *Table) canContinue(j *job, nowMs int64) bool {
-	if j.awaited == 0 {
-		return true
-	}
-	s := t.steps.Rows.At(j.awaited)
-	switch {
-	case s.timedOut || hasPassed(s.deadlineMs, nowMs):
-		return true
-	case s.kind == protocol.StepWait:
-		return s.link != 0
-	case s.kind == protocol.StepGather:
-		return !t.hasOpenChild(j.awaited) || t.misroutedTopic(j.awaited) != 0
-	}
-	return false
 }
 
 func hasPassed(deadlineMs, nowMs int64) bool { return deadlineMs != 0 && deadlineMs <= nowMs }

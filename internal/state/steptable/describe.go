@@ -10,7 +10,9 @@ import (
 type Step struct {
 	Kind       protocol.StepKind
 	State      protocol.StepState
-	Awaited    bool
+	Awaited    bool  // it is a sleep, a wait or a gather among the steps that the job has last waited for
+	Alone      bool  // the job awaits nothing else
+	Failures   uint8 // the failed tries of a function whose next try is due at DeadlineMs
 	Reopened   bool  // a retry has undone the time-out of this gather, which can be added again with another one
 	Ms         int64 // as in its record
 	DeadlineMs int64
@@ -99,10 +101,12 @@ func (t *Table) nameOf(s *step) uint64 {
 
 func (t *Table) describe(i uint32, nowMs int64) Step {
 	s := *t.steps.Rows.At(i)
+	j := t.jobs.Rows.At(s.job)
 	x := Step{
-		Kind: s.kind, State: protocol.StepDone, Awaited: t.jobs.Rows.At(s.job).awaited == i, Ms: s.ms, DeadlineMs: s.deadlineMs,
-		Records: t.records(i), Reopened: s.isReopened(),
+		Kind: s.kind, State: protocol.StepDone, Ms: s.ms, DeadlineMs: s.deadlineMs, Failures: s.failures,
+		Alone: j.numAwaited == 0 && j.awaited == i, Records: t.records(i), Reopened: s.isReopened(),
 	}
+	x.Awaited = x.Alone || s.isAwaited && canBeAwaited(s.kind)
 	switch x.setFlags(s.flags); {
 	case s.has(flagFailed):
 		x.State = protocol.StepClosed
@@ -140,7 +144,7 @@ func (s *Step) setFlags(flags stepFlags) {
 	s.Uncaught, s.KeepOpen, s.Unread = flags&flagUncaught != 0, flags&flagKeepOpen != 0, flags&flagUnread != 0
 }
 
-// IsNote reports whether the step only tells operators about a failure that is not final.
+// IsNote reports whether the step is the failure of a function that may run again.
 func (s *Step) IsNote() bool { return s.Kind == protocol.StepRun && s.State == protocol.StepFailed }
 
 func (t *Table) records(i uint32) Records {

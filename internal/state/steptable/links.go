@@ -124,6 +124,9 @@ func (t *Table) countStep(s *step, n int) {
 		j.steps += uint16(n)
 		j.bytes += uint64(bytes)
 	}
+	if s.isAwaited {
+		j.numAwaited += uint16(n)
+	}
 	if s.needsRecovery() {
 		j.recovery += uint16(n)
 	}

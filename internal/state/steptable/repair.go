@@ -20,6 +20,7 @@ func (t *Table) Retried(p codec.JobPlace, nowMs int64) {
 		return
 	}
 	t.noteChange(Entry{index: j})
+	t.jobs.Rows.Mut(j).excused = 0
 	removed := map[uint32]bool{}
 	for i, s := range t.stepsOf(j) {
 		switch {

@@ -2,6 +2,7 @@ package steptable
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 
 	"github.com/cespare/xxhash/v2"
@@ -51,6 +52,9 @@ func (v *View) Rows(emit func(kind codec.RowKind, row []byte) error) (err error)
 		}
 		j := v.jobs.At(ji)
 		write(codec.RowStepJob, &codec.StepJobRow{Job: j.place(), ID: j.id()})
+		if j.retryToken != 0 {
+			write(codec.RowJobTries, &codec.JobTriesRow{Token: j.retryToken, Excused: j.excused})
+		}
 		for i := j.first; i != 0; i = v.steps.At(i).next {
 			s := v.steps.At(i)
 			row := codec.StepRow{
@@ -64,6 +68,8 @@ func (v *View) Rows(emit func(kind codec.RowKind, row []byte) error) (err error)
 			}
 			if hasChild(s.kind) {
 				write(codec.RowStepChild, v.childRow(s.link))
+			} else if s.failures != 0 || s.isAwaited {
+				write(codec.RowStepTries, &codec.StepTriesRow{Failures: s.failures, Awaited: s.isAwaited})
 			}
 		}
 	}
@@ -96,8 +102,8 @@ func (t *Table) RowBytes() int64 {
 
 // A row begins a block if the previous row is of another kind.
 var (
-	jobRowBytes   = codec.RowBytes(&codec.StepJobRow{}) + codec.RowBlockBytes
-	stepRowBytes  = codec.RowBytes(&codec.FlaggedStepRow{}) + codec.RowBlockBytes
+	jobRowBytes   = codec.RowBytes(&codec.StepJobRow{}) + codec.RowBytes(&codec.JobTriesRow{}) + 2*codec.RowBlockBytes
+	stepRowBytes  = codec.RowBytes(&codec.FlaggedStepRow{}) + codec.RowBytes(&codec.StepTriesRow{}) + 2*codec.RowBlockBytes
 	childRowBytes = codec.RowBytes(&codec.StepChildRow{}) + codec.RowBlockBytes
 
 	finishedJobRowBytes  = codec.RowBytes(&codec.FinishedJobRow{}) + 2*codec.RowBlockBytes
@@ -125,6 +131,10 @@ func (l *Loader) Row(kind codec.RowKind, b []byte) error {
 	switch kind {
 	case codec.RowStep, codec.RowFlaggedStep:
 		return l.step(kind, b)
+	case codec.RowJobTries:
+		return l.jobTries(b)
+	case codec.RowStepTries:
+		return l.stepTries(b)
 	case codec.RowFinishedJob:
 		j := new(finishedJob)
 		if err := j.Decode(b); err != nil {
@@ -143,6 +153,37 @@ func (l *Loader) Row(kind codec.RowKind, b []byte) error {
 		return fmt.Errorf("the job at offset %d of subscription %d appears twice", r.Job.Offset, r.Job.Sub)
 	}
 	l.job = l.t.addJob(r.Job, r.ID)
+	return nil
+}
+
+func (l *Loader) jobTries(b []byte) error {
+	var r codec.JobTriesRow
+	if err := r.Decode(b); err != nil {
+		return err
+	}
+	if l.job == 0 {
+		return fmt.Errorf("the tries under the token %d have no job", r.Token)
+	}
+	j := l.t.jobs.Rows.Mut(l.job)
+	j.retryToken, j.excused = r.Token, r.Excused
+	return nil
+}
+
+func (l *Loader) stepTries(b []byte) error {
+	var r codec.StepTriesRow
+	if err := r.Decode(b); err != nil {
+		return err
+	}
+	if l.job == 0 || l.t.jobs.Rows.At(l.job).last == 0 {
+		return errors.New("the tries of a step do not follow a step")
+	}
+	s := l.t.steps.Rows.Mut(l.t.jobs.Rows.At(l.job).last)
+	if !s.canBeAwaitedWithOthers() {
+		return fmt.Errorf("the step at position %d can neither be awaited nor have tries", s.position)
+	}
+	l.t.countStep(s, -1)
+	s.failures, s.isAwaited = r.Failures, r.Awaited
+	l.t.countStep(s, 1)
 	return nil
 }
 
@@ -258,6 +299,8 @@ func (t *Table) Audit() error {
 	for i := uint32(1); i < rebuilt.jobs.Rows.End(); i++ {
 		if p := rebuilt.jobs.Rows.At(i).place(); t.Usage(p) != rebuilt.Usage(p) {
 			return fmt.Errorf("the job %v counts %+v, but has %+v", p, t.Usage(p), rebuilt.Usage(p))
+		} else if have, want := t.jobs.Rows.At(t.findJob(p)).numAwaited, rebuilt.jobs.Rows.At(i).numAwaited; have != want {
+			return fmt.Errorf("the job %v counts %d awaited steps, but has %d", p, have, want)
 		}
 	}
 	for i := uint32(1); i < rebuilt.steps.Rows.End(); i++ {

@@ -34,6 +34,8 @@ type job struct {
 	serial      uint64 // with epoch, the id of the message
 	bytes       uint64 // of its values and its children's results
 	dueMs       int64  // no open wait or gather has an earlier deadline; 0 if none has one; derived
+	retryToken  uint64 // of the latest lease under which it has awaited a retry, or 0
+	awaitedMs   int64  // when its awaited steps were last recorded; 0 after a restart; derived
 	sub, epoch  uint32
 	first, last uint32 // its steps, in the order in which they were added
 	awaited     uint32 // the latest step that it has waited for, or 0
@@ -43,6 +45,8 @@ type job struct {
 	signals     uint16
 	queue       uint16
 	recovery    uint16 // steps that need protocol.FeatureStepRecovery
+	numAwaited  uint16 // steps with isAwaited; if there are any, they count instead of awaited
+	excused     uint8  // its failures that were failed tries of its steps
 	hasUncaught bool   // some step may have marks
 }
 
@@ -60,6 +64,8 @@ type step struct {
 	kind       protocol.StepKind
 	timedOut   bool
 	flags      stepFlags
+	failures   uint8 // the failed tries of a function whose next try is due at deadlineMs
+	isAwaited  bool  // see awaits.go
 }
 
 // stepFlags qualify a step. The numbers are part of the format of snapshots.

@@ -19,6 +19,14 @@ type StepChange[Message any] struct {
 	InheritPriority bool
 }
 
+// StepTries completes the list of steps that the holder of a job gets.
+type StepTries struct {
+	// AreCounted says that the broker counts the tries of each step, and lets a job await several steps. It is false
+	// before a cluster's upgrade to 0.13 is complete.
+	AreCounted bool
+	Excused    int // how many of the job's failures were failed tries of its steps
+}
+
 // StepSupport holds what a pop has said about the steps of a job.
 type StepSupport struct {
 	// Admitted says that the broker admits steps for the job.

@@ -70,11 +70,11 @@ type Attempt struct {
 	functions          map[*Call]bool
 	failedInGoroutines []*Call
 	// waiting has the steps that may suspend the job and have not returned. numSuspending of them have nothing left to store.
-	waiting             map[string]protocol.StepKind
-	numSuspending       int
-	suspendedBy         string // the first step that must wait
-	isSuspendedByGather bool
-	failures            failures
+	waiting       map[string]waitingStep
+	numSuspending int
+	awaited       map[string]awaitedStep // the steps that have paused their branches
+	tries         tries
+	failures      failures
 	// firstNewCall is the lowest number in calls of a step that has reset the job's failures, or noCall.
 	firstNewCall int
 	full         bool
@@ -109,11 +109,16 @@ func Begin(ctx context.Context, d *client.Delivery, decline func(why error) erro
 	}
 	a := &Attempt{
 		d: d, ctx: ctx, decline: decline, loaded: !d.HasSteps, firstNewCall: noCall,
-		used: map[string]bool{}, replayed: map[string]*savedStep{}, waiting: map[string]protocol.StepKind{},
+		used: map[string]bool{}, replayed: map[string]*savedStep{}, waiting: map[string]waitingStep{},
 	}
 	a.Root = &Branch{Attempt: a}
 	a.changed.L, a.calls, a.failures.answered = &a.mu, map[string]int{}, map[string]bool{}
 	a.patience, a.endPatience = context.WithCancel(context.Background())
+	if d.Failures > 0 { // only the steps tell how many of those count for the job, whose code may fail before its first step
+		if err := a.load(); err != nil {
+			return nil, err
+		}
+	}
 	return a, nil
 }
 
@@ -159,9 +164,9 @@ func (a *Attempt) Finish(err error) error {
 	stopped := a.stopped
 	a.mu.Unlock()
 	if err = cmp.Or(stopped, err); err == nil || !a.waitsAtEnd && !a.ReportsFailures { // it is unknown which failure has escaped
-		return err
+		return a.nameAwaited(err)
 	}
-	return a.conclude(err, stopped != nil)
+	return a.nameAwaited(a.conclude(err, stopped != nil))
 }
 
 // Stop stops the attempt with an error for the handler, unless it is stopped already. It returns the first such error.
@@ -252,13 +257,9 @@ func (b *Branch) claim(name string, kind protocol.StepKind, despitePause bool) e
 		return a.stopLocked(mistake("the step name %q is used twice: give each step its own name, and number them in a loop", name))
 	}
 	if kind != protocol.StepRun && kind != protocol.StepSend {
-		for other, otherKind := range a.waiting {
-			// The branches of a parallel replay their waits at the same time, so suspend checks those.
-			if b.parent == nil && (kind != protocol.StepGather || otherKind != protocol.StepGather) {
-				return a.stopLocked(waitAtTheSameTime(other, name))
-			}
+		if err := b.noteWaiting(name, kind); err != nil {
+			return err
 		}
-		a.waiting[name] = kind
 	}
 	a.used[name] = false
 	a.noteCall(name)
@@ -270,11 +271,6 @@ func (b *Branch) claim(name string, kind protocol.StepKind, despitePause bool) e
 	return nil
 }
 
-func waitAtTheSameTime(first, second string) error {
-	return mistake("steps %q and %q wait at the same time: to wait for the first of several events, "+
-		"let each send the same signal, and use the timeout of that one wait as the timer", first, second)
-}
-
 // noteCall needs a.mu.
 func (a *Attempt) noteCall(name string) {
 	if _, ok := a.calls[name]; !ok {
@@ -284,14 +280,6 @@ func (a *Attempt) noteCall(name string) {
 
 // isOver needs a.mu.
 func (a *Attempt) isOver() bool { return a.stopped != nil || a.returned }
-
-// leave ends a step that may suspend the job.
-func (a *Attempt) leave(name string) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	delete(a.waiting, name)
-	a.changed.Broadcast()
-}
 
 // ErrPausing is the error of BeginRun and Fail, outside Handle, if they pause the attempt. The caller must call AwaitPause.
 var ErrPausing = errors.New("the attempt pauses when its running functions have ended")
@@ -323,26 +311,6 @@ func (a *Attempt) AwaitPause() error {
 	return a.stopLocked(a.pausing)
 }
 
-// suspend pauses the branch for a step that must wait. The broker resumes a job for only one step, so only gathers may
-// wait together: the job needs all of their children anyway.
-func (b *Branch) suspend(name string, isGather bool) error {
-	a := b.Attempt
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.suspendedBy == "" {
-		a.suspendedBy, a.isSuspendedByGather = name, isGather
-	} else if !isGather || !a.isSuspendedByGather {
-		return a.stopLocked(waitAtTheSameTime(a.suspendedBy, name))
-	}
-	if err := b.pause(client.ErrSuspended); err != ErrPausing {
-		return err
-	}
-	a.numSuspending++
-	a.awaitIdle()
-	a.numSuspending--
-	return a.stopLocked(a.pausing)
-}
-
 func (a *Attempt) wake() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -351,10 +319,10 @@ func (a *Attempt) wake() {
 
 // NextIsNew reports whether BeginRun would now do nothing but note the name of its step. A caller for whom the call is
 // expensive may then run the function at once, if it checks itself that the name is unused, was never abandoned,
-// and was not in ListSaved.
+// and was not in ListSaved. The step then has no failed tries.
 func (a *Attempt) NextIsNew() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.loaded && len(a.saved) == 0 && !a.full && a.stopped == nil && a.pausing == nil && !clienthook.Of(a.d).IsShuttingDown() &&
+	return a.loaded && len(a.saved) == 0 && a.tries.numUnreached == 0 && !a.full && a.stopped == nil && a.pausing == nil && !clienthook.Of(a.d).IsShuttingDown() &&
 		!slices.ContainsFunc(a.failures.unhandled, func(f *failure) bool { return f.changes != nil })
 }

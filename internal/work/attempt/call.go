@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -114,7 +116,7 @@ func (c *Call) RunFunction(retries *int, f func(context.Context)) (wasCancelled 
 	c.mu.Lock()
 	if c.functions == nil && !c.returned {
 		c.functions = map[*Call]bool{}
-		clienthook.Of(c.d).FollowStepRetries(c.runningRetries)
+		clienthook.Of(c.d).FollowLastTries(c.areLastTries)
 	}
 	if c.retries = retries; c.functions != nil {
 		c.functions[c] = c.stepCtx.Err() == nil
@@ -177,19 +179,14 @@ func (c *Call) functionContext() (_ context.Context, release func()) {
 	}
 }
 
-// runningRetries returns the highest limit of the running functions, because a Delivery cannot tell which of them is asking.
-func (a *Attempt) runningRetries() (highest int, ok bool) {
-	var limits []*int
+// areLastTries reports whether no running function has a retry left, because a Delivery cannot tell which of them is asking.
+// ok is false if none is running.
+func (a *Attempt) areLastTries() (areLast, ok bool) {
 	a.mu.Lock()
-	for c := range a.functions {
-		limits = append(limits, c.retries)
-	}
-	ok = len(limits) > 0 && !a.returned
+	running := slices.Collect(maps.Keys(a.functions))
+	ok = len(running) > 0 && !a.returned
 	a.mu.Unlock()
-	for _, retries := range limits {
-		highest = max(highest, a.retriesOrDefault(retries))
-	}
-	return highest, ok
+	return !slices.ContainsFunc(running, func(c *Call) bool { return !a.IsLastTry(c.name, c.retries) }), ok
 }
 
 // Raise returns err, which the job's code gets for the final failure of the step, once no other step of the branch is in

@@ -244,8 +244,15 @@ func (a *Attempt) handleFailures(next string, isNew bool) error {
 		return stopped
 	}
 	results, err := a.change(changes...)
-	if slices.ContainsFunc(results, func(r protocol.StepResult) bool { return r.State != protocol.StepClosed }) {
-		return a.Stop(client.ErrSuspended)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for i, r := range results {
+		if r.State != protocol.StepClosed {
+			err = a.stopLocked(client.ErrSuspended)
+			if changes[i].Op == protocol.CloseChild {
+				a.noteAwaited(changes[i].Name, awaitedStep{kind: protocol.StepGather})
+			}
+		}
 	}
 	return err
 }

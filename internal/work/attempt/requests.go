@@ -62,13 +62,23 @@ func (a *Attempt) reload(name string) (*savedStep, error) {
 func (a *Attempt) list(name string) (map[string]*savedStep, error) {
 	ctx, release := a.requestContext()
 	defer release()
-	list, err := clienthook.Of(a.d).ListSteps(ctx, name)
+	list, tries, err := clienthook.Of(a.d).ListSteps(ctx, name)
 	if err != nil {
 		return nil, a.StopForRequest(fmt.Errorf("cannot read the saved steps: %w", err))
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.full, a.rewinds = a.full || list.Full, max(a.rewinds, list.Rewinds)
+	if name == "" {
+		a.tries.areShared, a.tries.listedAt = !tries.AreCounted, time.Now()
+	}
+	list.Steps = slices.DeleteFunc(list.Steps, func(s client.Step) bool {
+		mayRunAgain := s.Kind == client.StepRun && s.State == client.StepFailed
+		if mayRunAgain && name == "" {
+			a.tries.add(&s, a.d.Failures)
+		}
+		return mayRunAgain
+	})
 	saved := map[string]*savedStep{}
 	for i := range list.Steps {
 		switch s := &list.Steps[i]; {
@@ -124,8 +134,8 @@ func (a *Attempt) tryChange(changes []plumbing.StepChange) {
 	}
 }
 
-// change applies changes to steps. An error has stopped the attempt. The saving of a value is repeated for as long as
-// that can help, because otherwise its function would run again.
+// change applies changes to steps. An error has stopped the attempt, unless a retry needsUpgrade. The saving of a value or a
+// failure is repeated for as long as that can help, because otherwise its function would run again.
 func (a *Attempt) change(changes ...plumbing.StepChange) ([]protocol.StepResult, error) {
 	ctx, release := a.requestContext()
 	defer release()
@@ -140,7 +150,12 @@ func (a *Attempt) change(changes ...plumbing.StepChange) ([]protocol.StepResult,
 			}
 			return results, nil
 		}
-		if op := changes[0].Op; (op == protocol.SaveValue || op == protocol.SaveFailure) && isTemporary(err) && a.ctx.Err() == nil {
+		op := changes[len(changes)-1].Op
+		if op == protocol.ScheduleRetry && needsUpgrade(err) {
+			return nil, err
+		}
+		endsFunction := op == protocol.ScheduleRetry || changes[0].Op == protocol.SaveValue || changes[0].Op == protocol.SaveFailure
+		if endsFunction && isTemporary(err) && a.ctx.Err() == nil {
 			select {
 			case <-time.After(pause):
 			case <-a.ctx.Done():

@@ -41,7 +41,8 @@ func TimeoutError(timeout time.Duration) RunError {
 // BeginRun begins a step that runs a function. If the step is saved, it returns the value or a *RunError. Otherwise the
 // caller runs the function, and must then call Save, Fail or AbandonRun.
 //
-// During a graceful shutdown, BeginRun pauses the attempt instead, because the function might have to be cut short.
+// BeginRun pauses the branch instead if the step's next try is not due. It also does during a graceful shutdown, because the
+// function might have to be cut short.
 func (b *Branch) BeginRun(name string) (value []byte, saved bool, err error) {
 	return b.beginRun(name, false)
 }
@@ -58,7 +59,7 @@ func (b *Branch) beginRun(name string, hasStarted bool) (value []byte, saved boo
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	switch {
+	switch isDue := b.tries.reach(name); {
 	case s != nil:
 		b.replayed[name] = s
 		value, err = b.resultOf(s)
@@ -66,6 +67,9 @@ func (b *Branch) beginRun(name string, hasStarted bool) (value []byte, saved boo
 	case hasStarted:
 	case b.stopped != nil: // a concurrent step has paused the attempt, and does not wait for this one
 		return nil, false, b.stopped
+	case !isDue:
+		b.noteAwaited(name, awaitedStep{kind: protocol.StepRun})
+		return nil, false, b.pause(client.ErrSuspended)
 	case clienthook.Of(b.d).IsShuttingDown() && !b.failures.hasUnsaved(): // another worker would repeat the step that has failed
 		return nil, false, b.pause(&postponedError{client.ErrShutdown, 0})
 	}
@@ -139,22 +143,32 @@ func (e *retryingError) Unwrap() []error { return []error{e.error, ErrRetrying} 
 func (b *Branch) Fail(name string, try FailedTry) error {
 	a, jobsRetries := b.Attempt, b.retriesOrDefault(nil)
 	f := &failure{step: name, kind: unsavedRun, err: try.Err}
-	f.wasLastTry = isRejection(try.Err) || try.SavesFailure && a.IsLastTry(try.Retries) || !try.SavesFailure && a.d.IsLastAttempt()
+	f.wasLastTry = isRejection(try.Err) || try.SavesFailure && a.IsLastTry(name, try.Retries) || !try.SavesFailure && a.d.IsLastAttempt()
 	stored := RunError{Type: clip(try.Type, protocol.MaxFieldBytes), Text: clip(try.Text, maxErrorBytes)}
 	f.changes = []plumbing.StepChange{{Op: protocol.NoteFailure, Name: name, Key: stored.Type, Value: []byte(stored.Text), Duration: try.Ran}}
 
+	isTry := try.SavesFailure && !try.HadNoTime && a.ctx.Err() == nil && IsFailure(try.Err)
+	var isScheduled bool
+	var err error
+	if isTry && !f.wasLastTry && !a.isFinished() { // at once, because the other branches may take long
+		isScheduled, err = a.scheduleRetry(f.changes[0], try.Err)
+	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.endRun(name, try.SavesFailure); a.returned { // the job's code has chosen its outcome without this step
+	if a.endRun(name, try.SavesFailure); a.returned || err != nil { // the outcome was chosen without this step
 		return cmp.Or(a.stopped, errFinished)
 	}
-	if try.SavesFailure && (try.HadNoTime || a.ctx.Err() != nil || !IsFailure(try.Err)) { // the code must not compensate for it
+	if try.SavesFailure && !isTry { // the code must not compensate for it
 		return b.pause(fmt.Errorf("step %q: %w", name, try.Err))
 	}
 	if f.numEarlierCalls = len(a.calls); a.ReportsFailures {
 		f.numEarlierCalls = noCall // until Proceed
 	}
-	switch a.failures.add(f); {
+	if !isScheduled {
+		a.failures.add(f)
+	}
+	switch {
 	case !try.SavesFailure:
 		if a.ctx.Err() == nil {
 			f.plainSave = &f.changes[0]
@@ -173,6 +187,12 @@ func (b *Branch) Fail(name string, try FailedTry) error {
 	return b.pause(f.err)
 }
 
+func (a *Attempt) isFinished() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.finished
+}
+
 // retryHint explains a retry to a program that has not asked for one, and may expect to catch the function's error.
 func (a *Attempt) retryHint(retries *int) string {
 	switch {
@@ -182,41 +202,6 @@ func (a *Attempt) retryHint(retries *int) string {
 		return " (the job sees only the last try, as a step.FailedError)"
 	}
 	return " (the job sees only the last try, as step.Failed)"
-}
-
-// defaultTries is how often a function is tried if neither its step, its task nor its group has a limit.
-const defaultTries = 25
-
-// retriesOrDefault returns the limit of a step, given the one that it states. The group's limit applies in addition.
-func (a *Attempt) retriesOrDefault(stated *int) int {
-	if stated != nil {
-		return *stated
-	}
-	retries, isLimited := clienthook.Of(a.d).RetryLimit()
-	switch kept := a.jobsRetries.Load(); { // in this order, because Fail lifts the limit after it has kept it
-	case kept != nil:
-		return *kept
-	case isLimited:
-		return retries
-	}
-	return defaultTries - 1
-}
-
-// IsLastTry reports whether a failure now is the last one of a step. retries is nil if the step states no limit.
-func (a *Attempt) IsLastTry(retries *int) bool {
-	return clienthook.Of(a.d).IsLastAttemptWith(a.retriesOrDefault(retries))
-}
-
-// Tries returns what decides whether a try of a step is its last: the job's failures that still count, and whether one
-// more reaches the group's limit.
-func (a *Attempt) Tries() (failures int, isAtGroupLimit bool) {
-	isAtGroupLimit = clienthook.Of(a.d).IsLastAttemptWith(math.MaxInt)
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.firstNewCall != noCall {
-		return 0, isAtGroupLimit
-	}
-	return a.d.Failures, isAtGroupLimit
 }
 
 // AbandonRun ends a step whose function was interrupted, or whose saved value the caller has stopped waiting for. Its name

@@ -31,6 +31,9 @@ func (b *Branch) await(s *savedStep, changes ...plumbing.StepChange) (protocol.S
 	if s != nil && s.State != client.StepOpen {
 		return protocol.StepState(s.State), nil
 	}
+	if b.isStillOpen(s) {
+		return 0, b.suspend(s.Name, false)
+	}
 	results, err := b.change(changes...)
 	if err != nil {
 		return 0, err
@@ -38,7 +41,7 @@ func (b *Branch) await(s *savedStep, changes ...plumbing.StepChange) (protocol.S
 	if state := results[len(results)-1].State; state != protocol.StepOpen {
 		return state, nil
 	}
-	return 0, b.suspend(changes[0].Name, changes[len(changes)-1].Op == protocol.AwaitChildren)
+	return 0, b.suspend(changes[0].Name, true)
 }
 
 // Signal describes what a step waits for.
@@ -192,6 +195,9 @@ func (b *Branch) Gather(name string, children []Child, timeout time.Duration) (e
 	changes, err := b.unsent(name, s, children, timeout)
 	if err != nil {
 		return nil, false, err
+	}
+	if len(changes) == 0 && b.isStillOpen(s) {
+		return nil, false, b.suspend(name, false)
 	}
 	if len(changes) > 0 || s.State == client.StepOpen {
 		if _, err = b.await(nil, append(changes, plumbing.StepChange{Op: protocol.AwaitChildren, Name: name})...); err != nil {

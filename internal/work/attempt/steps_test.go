@@ -165,7 +165,7 @@ func TestAFormerHolderCannotChangeOrListSteps(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		d := batch.Deliveries[0]
 		_, _, err = clienthook.Of(d).ChangeSteps(r.ctx, []plumbing.StepChange{{Op: protocol.SendChild, Name: "a", Child: message("child", "")}})
-		if _, listed := clienthook.Of(d).ListSteps(r.ctx, ""); !errors.Is(err, client.ErrStale) || !errors.Is(listed, client.ErrStale) {
+		if _, _, listed := clienthook.Of(d).ListSteps(r.ctx, ""); !errors.Is(err, client.ErrStale) || !errors.Is(listed, client.ErrStale) {
 			r.Errorf("a change gives %v, and a list gives %v", err, listed)
 		}
 		r.wantNoSteps()

@@ -36,7 +36,8 @@ var kindOfOp = [...]protocol.StepKind{
 	protocol.SendChild: protocol.StepSend, protocol.BeginGather: protocol.StepGather, protocol.AddChild: protocol.StepChild,
 	protocol.AwaitChildren: protocol.StepGather, protocol.CloseChild: protocol.StepChild,
 	protocol.SaveFailure: protocol.StepRun, protocol.NoteFailure: protocol.StepRun, protocol.AwaitSignalKeepOpen: protocol.StepWait,
-	protocol.RestoreFailures: protocol.StepRun,
+	protocol.RestoreFailures: protocol.StepRun, protocol.ScheduleRetry: protocol.StepRun,
+	protocol.AwaitOnly: protocol.StepRun, protocol.AwaitAlso: protocol.StepRun, // or any other kind with the same hash
 }
 
 // addingOps has the record of each operation that does not add its step with codec.StepAdd.
@@ -108,8 +109,8 @@ func LogBytes(body []byte) int {
 }
 
 // Change decides a STEP. The caller has checked that held is the receipt of the job's current lease.
-func (ss *Steps) Change(o *request.Request, r *Request, held *lease.Receipt) {
-	c := change{Steps: ss, o: o, held: held, job: jobOf(held), nowMs: ss.DelayNowMs()}
+func (ss *Steps) Change(o *request.Request, r *Request, held *lease.Receipt, backOff BackOff) {
+	c := change{Steps: ss, o: o, held: held, backOff: backOff, job: jobOf(held), nowMs: ss.DelayNowMs()}
 	answer := protocol.StepAnswer{Results: make([]protocol.StepResult, len(r.entries))}
 	ss.EntriesHandled += len(r.entries)
 	defer ss.watchEndings()
@@ -126,14 +127,18 @@ func (ss *Steps) Change(o *request.Request, r *Request, held *lease.Receipt) {
 // change is the decision of one STEP.
 type change struct {
 	*Steps
-	o     *request.Request
-	held  *lease.Receipt
-	job   codec.JobPlace
-	nowMs int64
+	o       *request.Request
+	held    *lease.Receipt
+	job     codec.JobPlace
+	nowMs   int64
+	backOff BackOff
 }
 
 func (c *change) decide(x *entry) (result protocol.StepResult, err error) {
 	s, exists := c.table.Find(c.job, x.hash, c.nowMs)
+	if x.Op >= protocol.ScheduleRetry && x.Op <= protocol.AwaitAlso {
+		return c.decideAwait(x, &s)
+	}
 	switch exists = exists && !s.IsNote(); {
 	case x.Op == protocol.RestoreFailures:
 		return protocol.StepResult{State: protocol.StepDone}, c.restoreFailures(x)
@@ -171,7 +176,7 @@ func (c *change) decide(x *entry) (result protocol.StepResult, err error) {
 		s.State, err = protocol.StepTimedOut, c.timeOut(c.job, c.nowMs)
 	case s.MisroutedTopic != 0:
 		err = misrouted(c.State.Topics.Name(c.State.Topics.SlotOf(s.MisroutedTopic)))
-	case s.State == protocol.StepOpen && !s.Awaited:
+	case s.State == protocol.StepOpen && !s.Alone:
 		err = c.mark(codec.StepAwait, x)
 	}
 	return protocol.StepResult{State: s.State, Added: !exists, MessageID: s.ChildID}, err

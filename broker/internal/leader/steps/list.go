@@ -27,6 +27,7 @@ type page struct {
 
 	forHolder   bool
 	hasRecovery bool // the client has protocol.FeatureStepRecovery
+	withTries   bool
 	finished    bool
 }
 
@@ -49,12 +50,22 @@ func (ss *Steps) List(o *request.Request, r *protocol.ListStepsRequest) {
 	if !ok || len(r.Receipt) > 0 && !ss.isHeld(o, job, r.Receipt) {
 		return
 	}
+	awaits := ss.table.Awaits(job)
+	switch {
+	case r.WithTries && o.Version < 3:
+		o.Refuse(protocol.Invalid, 0, "the tries of steps need version 3 of the protocol")
+		return
+	case len(r.Receipt) > 0 && !r.WithTries && awaits.IsSeveral: // the worker postpones the job, which it would reject later
+		o.Refused(errAwaitsSeveral)
+		return
+	}
 	usage := ss.table.Usage(job)
 	p := &page{
 		Steps: ss, answer: protocol.ListStepsAnswer{Full: usage.IsFull(), Bytes: usage.Bytes},
 		maxBytes:  int(min(r.MaxValueBytes, protocol.MaxStepValueBytes)),
 		reader:    history.Reader{Log: ss.Log, ReadAt: ss.Messages.ReadLog},
 		forHolder: len(r.Receipt) > 0, hasRecovery: hasRecovery(o.Features),
+		withTries: r.WithTries && hasRecovery(o.Features) && ss.Journal.Format() >= triesFormat,
 	}
 	nowMs, bytes := ss.DelayNowMs(), 0
 	visit := func(s *steptable.Step) bool {
@@ -74,7 +85,9 @@ func (ss *Steps) List(o *request.Request, r *protocol.ListStepsRequest) {
 	} else {
 		p.answer.Next = ss.table.List(job, q, nowMs, visit)
 	}
-	ss.EntriesHandled += len(p.sources)
+	if ss.EntriesHandled += len(p.sources); len(p.answer.Tries) > 0 {
+		p.answer.Excused = awaits.Excused
+	}
 	if p.forHolder && o.Refused(p.denied) { // the job must not continue as if a child had returned nothing
 		return
 	}
@@ -108,7 +121,7 @@ func RefuseLease(o *request.Request, status protocol.Status, reason protocol.Rea
 // omits reports whether the page leaves a step out. Workers of 0.6 pair waits and signals by name, so the holder of a job
 // gets no unread signal that it could take for the value of a wait.
 func (p *page) omits(s *steptable.Step) bool {
-	return p.forHolder && (s.IsNote() || s.Unread && !s.Early)
+	return p.forHolder && (s.IsNote() && !p.withTries || s.Unread && !s.Early)
 }
 
 func (p *page) add(s *steptable.Step, user *access.User, nowMs int64) {
@@ -118,6 +131,13 @@ func (p *page) add(s *steptable.Step, user *access.User, nowMs int64) {
 	}
 	if s.State == protocol.StepOpen && s.DeadlineMs != 0 {
 		row.LeftMs = uint64(max(s.DeadlineMs-nowMs, 1))
+	}
+	if p.withTries {
+		var tries protocol.StepTries
+		if s.IsNote() {
+			tries = protocol.StepTries{Failures: s.Failures, RetryInMs: uint64(max(s.DeadlineMs-nowMs, 0))}
+		}
+		p.answer.Tries = append(p.answer.Tries, tries)
 	}
 	from := source{Records: s.Records, endedMs: s.EndedMs}
 	if p.hasRecovery {

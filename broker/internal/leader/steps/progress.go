@@ -110,6 +110,7 @@ func (ss *Steps) carryOut() {
 	for sub, messages := range ss.bySubscription(w.Resume) {
 		ss.write(journal.ForState, len(messages), func() { ss.Tx.Append(&codec.RetryNow{Sub: sub.ID, Messages: messages}) })
 	}
+	ss.hurry(w.Hurry)
 	for sub, messages := range ss.bySubscription(ss.placesInGroups(w.Retry)) {
 		ss.write(journal.ForState, len(messages), func() { ss.leader.Retry(sub, messages) })
 	}

@@ -171,11 +171,6 @@ func (ss *Steps) IsAwaited(r *lease.Receipt) bool {
 	return ok
 }
 
-// SuspensionMs returns for how long a job that suspends now waits at most, or 0 if it can continue at once.
-func (ss *Steps) SuspensionMs(r *lease.Receipt) int64 {
-	return ss.table.SuspensionMs(jobOf(r), ss.DelayNowMs())
-}
-
 func jobOf(r *lease.Receipt) codec.JobPlace {
 	return codec.JobPlace{Sub: r.Sub, Queue: r.Queue, Offset: r.Offset}
 }
