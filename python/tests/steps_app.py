@@ -537,9 +537,7 @@ MISTAKES = {
     "is lost": lambda: step.call("a", too_much.message()),
 }
 ASYNC_MISTAKES = {
-    "wait at the same time": lambda: asyncio.gather(step.asleep("a", "1h"), step.await_signal("b", int)),
     "use await step.aparallel": lambda: step.parallel({}),
-    "at the same time: to wait": lambda: step.aparallel({name: partial(step.asleep, name, "1h") for name in "ab"}),
     "use await step.asleep": lambda: step.sleep("a", 1),
 }
 

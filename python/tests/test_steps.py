@@ -41,6 +41,7 @@ class World:
 
 @pytest.fixture(scope="module", params=["inline", "broker"])
 def world(request, tmp_path_factory):
+    """Its worker loads the module that the test module calls ``tasks``, which may add to the app of steps_app."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("STEPS_EVENTS", str(tmp_path_factory.mktemp("events")))
         if request.param == "inline":
@@ -51,7 +52,7 @@ def world(request, tmp_path_factory):
             return
         with Broker(app, timeout=PATIENCE) as broker:
             env = broker.env | {"PYTHONPATH": os.pathsep.join(sys.path)}
-            command = [sys.executable, "-m", "leasemq", "steps_app:app"]
+            command = [sys.executable, "-m", "leasemq", f"{request.module.tasks.__name__}:app"]
             with subprocess.Popen(command, cwd=Path(__file__).parent, env=env) as worker:
                 try:
                     for job in tasks.square.send(0), tasks.tree.send(0):

@@ -10,6 +10,8 @@ from contextvars import ContextVar
 from types import FrameType
 from weakref import WeakKeyDictionary
 
+from ._owntasks import OwnTasks
+
 _attempt: ContextVar[object] = ContextVar("leasemq_attempt")  # tells the tasks of a job from those of others
 # The attempt in which this task or thread has first called a step, and how many compensations had begun by then.
 _first_call: ContextVar[tuple[object, int]] = ContextVar("leasemq_first_call", default=(None, 0))
@@ -22,6 +24,7 @@ class Branch:
         self.parent = parent
         self.stop: Callable[[], BaseException] | None = None  # makes the exception that its further steps raise
         self.unhandled: set[str] = set()  # the steps whose failure it has got, and that no step has followed
+        self.tasks = OwnTasks()
 
     def and_ancestors(self) -> Iterator[Branch]:
         yield self
@@ -32,7 +35,8 @@ class Branch:
 class OwnBranches:
     """Finds the uses of a job's own tasks and threads that cannot be right. Any thread may use it."""
 
-    def __init__(self) -> None:
+    def __init__(self, tasks_of_root: OwnTasks) -> None:
+        self._tasks_of_root = tasks_of_root
         self._lock = threading.Lock()
         self._root: object = None
         self._failures: list[BaseException] = []  # raised outside the job's function, and not yet compensated for
@@ -47,6 +51,7 @@ class OwnBranches:
     def note_root(self) -> None:
         """Is called by the task or thread that runs the job's function."""
         self._root = _caller()
+        self._tasks_of_root.note_function(current_task())
         _attempt.set(self)
 
     def is_root(self) -> bool:

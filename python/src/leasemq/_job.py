@@ -218,17 +218,15 @@ def _in_event_loop() -> bool:
     return True
 
 
-step_retries: ContextVar[tuple[Job | None, int | None]] = ContextVar("leasemq_step_retries", default=(None, None))
-"""The job and the stated retries of the step whose function is running."""
+running_try: ContextVar[tuple[Job | None, bool]] = ContextVar("leasemq_try", default=(None, False))
+"""The job of the step whose function is running, and whether this is the step's last try."""
 
 _last_attempt_slot = vars(Job)["is_last_attempt"]
 
 
 def _is_last_attempt(job: Job) -> bool:
-    of_job, retries = step_retries.get()
-    if of_job is job and (steps := job._link.steps):
-        return steps.is_last_try(retries)
-    return bool(_last_attempt_slot.__get__(job))
+    of_job, is_last_try = running_try.get()
+    return is_last_try if of_job is job and job._link.steps else bool(_last_attempt_slot.__get__(job))
 
 
 # Parallel steps share their Job, so the value depends on the context. A dataclass cannot declare such a field.

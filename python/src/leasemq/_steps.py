@@ -14,7 +14,7 @@ import uuid
 from collections import deque
 from collections.abc import Callable, Generator, Iterator, Mapping
 from concurrent.futures import Future
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from contextvars import ContextVar
 from functools import partial
 from itertools import islice
@@ -23,9 +23,11 @@ from typing import Any, Protocol
 from ._branches import Branch, OwnBranches, causes_of, current_task
 from ._busysteps import BusySteps
 from ._errors import Duplicate, Error, Postpone, Reject, Retry
+from ._owntasks import Wait, overlap_text, race_text
 
 type Line = dict[str, Any]
 type OnReply = Callable[[Line], None]
+type _Held = dict[object, OnReply]  # the function that releases each held task
 type Exchange[T] = Generator[Callable[[OnReply], None] | None, Any, T]
 """The work of a step, which its blocking and asynchronous forms share.
 
@@ -39,6 +41,8 @@ MAX_VALUE_BYTES = 256 << 10
 TIMEOUT_TYPE = "timeout"  # the error_type of a function that has exceeded its timeout
 _AFTER_RETURN = "a step was called after its job had returned; wait for the threads and tasks that it starts"
 _PAUSING_OPS = ("begin", "fail", "sleep", "wait", "gather")
+# After these, only the caller's asyncio task pauses. A fail line stops all, because its wait for functions has a limit.
+_HOLDING_OPS = ("begin", "sleep", "wait", "gather")
 _MAX_KEPT_ERRORS = 32  # their tracebacks keep the variables of their functions
 
 
@@ -84,8 +88,15 @@ class StepChannel(Protocol):
         """Writes a step line. Each of ``parts`` is a JSON array of children. Without on_reply, there is no reply."""
 
 
+class _Link(Protocol):
+    cause: str
+
+
 class _Job(Protocol):
     is_last_attempt: bool
+
+    @property
+    def _link(self) -> _Link: ...
 
 
 class Steps:
@@ -94,29 +105,27 @@ class Steps:
     def __init__(self, channel: StepChannel, line: Line, job: _Job, retries: int | None) -> None:
         self._channel, self._number = channel, line["job"]
         self.retries = retries  # the task's step_retries
-        self._failures: int = line.get("failures", 0)  # those since the job's last new step
-        self._is_at_group_limit: bool = line.get("at_group_limit", False)
-        self._is_last_default_try: bool = line.get("last_try") or job.is_last_attempt
         self.rewinds = 0
         self.root = Branch()  # its stop is that of the attempt
         self.busy = BusySteps()
-        self.own = OwnBranches()
+        self.own = OwnBranches(self.root.tasks)
+        self._held: dict[Branch, dict[asyncio.AbstractEventLoop, _Held]] = {}
         self._timed: set[str] = set()  # the functions whose time leasemq work keeps
         self.failed_tries: dict[str, BaseException] = {}  # the errors of the steps that may have a retry left
         self._last_tries: deque[tuple[str, BaseException]] = deque(maxlen=_MAX_KEPT_ERRORS)
         self.unplanned_error: BaseException | None = None  # of a step without stated tries; testing.inline raises it
         self._failed: set[str] = set()  # the steps whose failure the job's code has got
         self._job: _Job | None = job  # None once the job has its outcome
-        self._next_is_new: bool = line.get("next_is_new", False)
+        # The latest line if it has next_is_new. It has the tries of the steps that begin without a line.
+        self._says_new = _tries_of(line) if line.get("next_is_new") else None
         self._names: dict[str, object] = {}  # the steps that have begun
         self._abandoned: set[str] = set()  # such a step may be saved, if its replay was cancelled
-        # The steps that may suspend the job, and whether they await children. That is None in step.parallel.
-        self._waiting: dict[str, bool | None] = {}
+        self._waiting: set[str] = set()  # the steps that may suspend the job
         self._ends: dict[str, Callable[[], None]] = {}  # see BusySteps.begin
         self._unannounced: set[str] = set()  # the running steps whose begin line was omitted
         self._writing = threading.RLock()  # guards that set until the line that depends on it is written
-        self._has_listed = self._next_is_new
-        self._saved: dict[str, Line] | None = {} if self._next_is_new else None  # the reply to list_saved
+        self._has_listed = self._says_new is not None
+        self._saved: dict[str, Line] | None = {} if self._has_listed else None  # the reply to list_saved
         self._stored: set[str] = set()  # the names of all stored steps
         self._unreached: set[str] = set()  # those that have not begun
         self._after_old_failure: list[str] = []  # the steps that 0.11 has stored after a failure
@@ -153,10 +162,6 @@ class Steps:
             self._old_failures = {*names}.difference(reply.get("steps", ()))
         self._saved = reply.get("steps", {})
 
-    def is_last_try(self, retries: int | None) -> bool:
-        """Reports whether a step has no retry left. None stands for the default."""
-        return self._is_last_default_try if retries is None else self._failures >= retries or self._is_at_group_limit
-
     def report_wait(self, seconds: float, on_stall: Callable[[], object]) -> None:
         """See ReportWait. ``leasemq work`` knows the job's progress and the group's rules."""
 
@@ -171,15 +176,21 @@ class Steps:
         """Reports whether the step that begins is known to be unsaved, and to need nothing done before it."""
         if self._has_listed and (self._saved is None or name in self._saved):  # next_is_new ignores the listed steps
             return False
-        return self._next_is_new and name not in self._abandoned and len(self._waiting) <= (name in self._waiting)
+        is_alone = len(self._waiting) <= (name in self._waiting)
+        return self._says_new is not None and name not in self._abandoned and is_alone
 
-    def begin_if_new(self, name: str) -> bool:
-        """Begins a run step without a line, if is_new allows that. Most steps then cost one line instead of two."""
+    def begin_if_new(self, name: str) -> Line | None:
+        """Begins a run step without a line, if is_new allows that, and returns what stands for the reply.
+
+        Most steps then cost one line instead of two.
+        """
         with self._writing:
+            reply = self._says_new
             # A timeout or a retry waits only for the functions that leasemq work knows of.
-            if is_new := self.is_new(name) and not self._timed and not self.failed_tries:
-                self._unannounced.add(name)
-        return is_new
+            if reply is None or not self.is_new(name) or self._timed or self.failed_tries:
+                return None
+            self._unannounced.add(name)
+        return reply
 
     def release(self) -> None:
         self._job = self.unplanned_error = None
@@ -189,6 +200,8 @@ class Steps:
 
     def finish(self, error: BaseException | None) -> None:
         """Is called when the job's function has ended like this."""
+        if error is None or isinstance(error, Duplicate):
+            self.note_return()
         if self.root.stop:
             return
         if error is None and (missed := self._stored - self._names.keys()) and self.own.may_have_cut_short():
@@ -199,6 +212,15 @@ class Steps:
         for failed in self._failures_behind(error):  # the job's code must not see this, because a replay lacks it
             if failed.__cause__ is None and (cause := dict(self._last_tries).get(getattr(failed, "step", ""))):
                 failed.__cause__ = cause
+
+    def note_return(self) -> None:
+        """Is called when the function of the caller's branch has returned. Its held tasks still decide the outcome."""
+        branch, job = self.branch, self._job
+        if not job or job._link.cause or self._find_stop() is not None:
+            return
+        if wait := branch.tasks.find_unfinished_wait():
+            self.reject(race_text(wait))
+        branch.stop = branch.stop or branch.tasks.stop
 
     def override(self, error: BaseException | None) -> BaseException | None:
         """Returns what decides the outcome, given what the function or its hooks have raised."""
@@ -245,6 +267,8 @@ class Steps:
         if self.busy.is_closed:
             raise Error(_AFTER_RETURN)
         loop = task.get_loop() if (task := current_task()) else None
+        if wait := self.branch.tasks.find_race(task):
+            raise self.reject(race_text(wait))
         if refusal := self.own.refusal(lambda: self.busy.has_any(self.root, loop)):
             raise self.reject(f"{what} cannot begin, because {refusal}")
 
@@ -268,7 +292,11 @@ class Steps:
                 self.note_cancellation(f"step {name!r}")
 
         stack: ExitStack[None] = ExitStack()
-        self._ends[name] = end = self.busy.begin(self.branch, current_task())
+        branch, task = self.branch, current_task()
+        if task:
+            branch.tasks.begin_step(task)
+            stack.callback(branch.tasks.end_step, task)
+        self._ends[name] = end = self.busy.begin(branch, task)
         stack.callback(self._ends.pop, name, None)
         stack.callback(end)
         stack.push(note_ending)
@@ -280,10 +308,12 @@ class Steps:
 
     def proceed(self, name: str) -> Exchange[None]:
         """Makes the failures final that the caller's branch has got before it began this step."""
+        if self.branch.tasks.stop and name not in self._stored:
+            yield from self.pause_if_behind(self._ends[name])
         branches = list(self.branch.and_ancestors())
         failed = set[str]().union(*(branch.unhandled for branch in branches))
-        if self._is_own_branch():
-            self._list_saved()  # for check_not_cancelled
+        if self._is_own_branch() or self.branch.tasks.has_any:
+            self._list_saved()  # for check_not_cancelled, and for the steps that begin while a task is held
         self._pass_old_failures()
         if failed:
             yield from self.request("proceed", name=name, failed=sorted(failed))
@@ -298,9 +328,9 @@ class Steps:
         if self._old_failures and self.own.is_root():
             self._old_failures -= self._failed
 
-    def check_not_cancelled(self, name: str, has_failed: bool = False) -> None:
+    def check_not_cancelled(self, name: str, is_retried: bool = False) -> None:
         """Precedes the effect of a step. Release 0.11 cancelled the other asyncio tasks before a compensation."""
-        if has_failed and self._failures:  # the job is being retried for this step
+        if is_retried:
             return
         is_early = self._old_failures and any(step not in self._names for step in self._after_old_failure)
         if is_early and name not in self._stored and self._is_own_branch() and current_task():
@@ -328,6 +358,8 @@ class Steps:
         branch = self.branch
         try:
             yield from self._await_idle(branch)
+            if failed is not None and branch.tasks.stop:  # the exception could cancel the held tasks
+                yield from self.pause(branch, branch.tasks.stop, is_by_own_step=False)
         except asyncio.CancelledError:
             self.note_cancellation(f"step {name!r}")
             raise
@@ -338,12 +370,50 @@ class Steps:
         if failed is not None and branch is self.root:
             self.own.note_failure(failed)
 
-    def pause(self, branch: Branch, stop: Callable[[], BaseException]) -> Exchange[None]:
+    def pause_if_behind(self, end_step: Callable[[], None] = lambda: None) -> Exchange[None]:
+        """Precedes new work. While a task is held, only the other tasks of its gather or TaskGroup go on."""
+        branch, task = self.branch, current_task()
+        if not (stop := branch.tasks.stop):
+            return
+        # A thread cannot be held, and its exception could cancel the functions of tasks.
+        if not (branch.tasks.may_go_on(task) if task else self.busy.has_any_in_tasks(branch)):
+            end_step()
+            yield from self.pause(branch, stop, is_by_own_step=False)
+            self.check()
+
+    def pause(self, branch: Branch, stop: Callable[[], BaseException], is_by_own_step: bool = True) -> Exchange[None]:
         """Stops a branch once its steps have ended. A TaskGroup would otherwise cancel their functions."""
+        if task := current_task():
+            branch.tasks.stop = stop = max(branch.tasks.stop or stop, stop, key=_urgency)
+            if wait := branch.tasks.hold(task, is_by_own_step):
+                raise self.reject(race_text(wait))
         try:
-            yield from self._await_idle(branch)
+            if (loop := (yield None)) and branch.tasks.has_any:
+                yield from self._hold(branch, loop)
+            else:
+                yield from self._await_idle(branch)
+        except BaseException as error:
+            # A suspension would hide that the job's code has cancelled the step, and perhaps goes on.
+            if not (isinstance(error, asyncio.CancelledError) and isinstance(stop(), Suspended)):
+                branch.stop = branch.stop or stop
+            raise
+        branch.stop = branch.stop or branch.tasks.stop or stop
+
+    def _hold(self, branch: Branch, loop: asyncio.AbstractEventLoop) -> Exchange[None]:
+        """Waits until the tasks of a branch have no more steps to begin. One count of turns serves all held tasks."""
+        held, task = self._held.setdefault(branch, {}).setdefault(loop, {}), current_task()
+
+        def join(release: OnReply) -> None:
+            held[task] = release
+            if branch.stop:
+                _release(branch, held)
+            elif len(held) == 1:
+                self.busy.call_when_quiet(branch, loop, partial(_release, branch, held))
+
+        try:
+            yield join
         finally:
-            branch.stop = branch.stop or stop
+            held.pop(task, None)
 
     def _await_idle(self, branch: Branch) -> Exchange[None]:
         loop = yield None  # the tasks that were started together with this one begin their steps
@@ -373,25 +443,23 @@ class Steps:
 
     @contextmanager
     def waiting(self, name: str, for_children: bool = False) -> Iterator[None]:
-        """Surrounds a step that may suspend the job. Only steps that await children may overlap.
-
-        In step.parallel, ``leasemq work`` checks that, because the replays of waits may overlap there.
-        """
+        """Surrounds a step that may suspend the job."""
+        tasks, task = self.branch.tasks, current_task()
+        wait, raised = Wait(name, for_children, task.get_loop() if task else None), None
         with self._writing:
-            is_checked = self.branch is self.root
-            other = next((step for step, kind in self._waiting.items() if is_checked and kind is not None), None)
-            if other is not None and not (for_children and self._waiting[other]):
+            if other := tasks.begin_wait(wait, task):
                 raise self.reject(overlap_text(other, name))
-            self._waiting[name] = for_children if is_checked else None
+            self._waiting.add(name)
         try:
             with self.in_progress(name):
                 yield
-        except BaseException:
-            self._next_is_new = False  # the reply may still be on its way
+        except BaseException as error:
+            raised, self._says_new = type(error), None  # the reply may still be on its way
             raise
         finally:
             with self._writing:
-                del self._waiting[name]
+                self._waiting.remove(name)
+                tasks.end_wait(wait, task, raised)
 
     def tell(self, op: str, **fields: object) -> None:
         """Writes a line that needs no reply."""
@@ -408,7 +476,8 @@ class Steps:
             if op in ("save", "abandon"):
                 self._unannounced.discard(fields["name"])
             else:  # the line may stop the attempt, after which only the steps that have begun can be saved
-                self._next_is_new &= op != "fail"
+                if op == "fail":
+                    self._says_new = None
                 while self._unannounced:
                     self._channel.request_step({**head, "op": "begin", "name": self._unannounced.pop()}, None, [])
             self._channel.request_step({**head, "op": op, **fields}, on_reply, parts)
@@ -419,7 +488,8 @@ class Steps:
         is_suspended = isinstance(self._find_stop(), Suspended)
         if self._job is None or not (op in ("save", "fail") or (is_suspended and op in ("list_sent", "gather"))):
             self.check()
-        if (branch := self.branch) is not self.root and op in _PAUSING_OPS:
+        branch = self.branch
+        if op in _PAUSING_OPS and (branch is not self.root or (op in _HOLDING_OPS and current_task())):
             fields["in_branch"] = True
         reply: Line = yield lambda deliver: self._write(op, fields, partial(self._receive, deliver), parts or [])
         if "only_branch" in reply:
@@ -433,13 +503,13 @@ class Steps:
 
     def _receive(self, deliver: OnReply, reply: Line) -> None:
         self.rewinds = max(self.rewinds, reply.get("rewinds", 0))
-        self._next_is_new = reply.get("next_is_new", False)
-        self._failures, self._is_at_group_limit = reply.get("failures", 0), reply.get("at_group_limit", False)
-        self._is_last_default_try = reply.get("last_try") or reply.get("last_attempt", False)
+        self._says_new = _tries_of(reply) if "next_is_new" in reply else None
         if job := self._job:
             job.is_last_attempt = reply.get("last_attempt", False)
         if "stopped" in reply and "only_branch" not in reply:
             self.root.stop = self.root.stop or _stop_of(reply)
+            for held in self._held.get(self.root, {}).copy().values():  # a function that has stalled may never end
+                _release(self.root, held)
         deliver(reply)
 
     def request(self, op: str, parts: list[bytes] | None = None, **fields: object) -> Exchange[Line]:
@@ -454,6 +524,20 @@ class Steps:
 
 def _stop_of(reply: Line) -> Callable[[], BaseException]:
     return partial(_STOPS.get(reply["stopped"], Error), reply["error"])
+
+
+def _release(branch: Branch, held: _Held) -> None:
+    """Stops a branch, unless its code has cancelled all held tasks. Any thread may call it."""
+    with suppress(KeyError):  # another thread has taken the last
+        while held:
+            _, release = held.popitem()
+            branch.stop = branch.stop or branch.tasks.stop
+            release({})
+
+
+def _urgency(stop: Callable[[], BaseException]) -> int:
+    ranks: dict[type, int] = {Suspended: 0, Stopped: 2, Retrying: 3}  # as in Parallel._pause
+    return ranks.get(type(stop()), 1)
 
 
 def _ask(write: Callable[[OnReply], None]) -> Line:
@@ -499,11 +583,15 @@ async def acomplete[T](exchange: Exchange[T]) -> T:
         return value
 
 
-def overlap_text(first: str, second: str) -> str:
-    return (
-        f"the steps {first!r} and {second!r} wait at the same time: to wait for the first of several events, let each"
-        " send the same signal, and use the timeout of that one wait as the timer"
-    )
+def _tries_of(line: Line) -> Line:
+    return {field: line[field] for field in ("failures", "at_group_limit", "last_try") if field in line}
+
+
+def is_last_try(begun: Line, retries: int | None) -> bool:
+    """Reports whether a step has no retry left, given the reply to its begin line. None stands for the default."""
+    if retries is None:
+        return bool(begun.get("last_try"))
+    return bool(begun.get("failures", 0) >= retries or begun.get("at_group_limit"))
 
 
 def timeout_fields(timeout_ms: int) -> Line:

@@ -40,7 +40,8 @@ class InlineJob:
         self.state: JobState = "delayed" if self.is_deferred else "ready"
         self.attempt: Attempt | None = None
         self.attempt_over: Future[None] = Future()
-        self.attempts = self.failures = self._suspensions = 0
+        self.attempts = self._failures = self._suspensions = 0
+        self._own_failures = 0  # those of _failures that are not the failed try of a step
         self._error = self._progress = self.traceback = ""
         self._checkpoint = self._result = b""
         self._result_kind = 0
@@ -77,27 +78,35 @@ class InlineJob:
         self.cancel()
 
     def resume(self) -> None:
-        """Makes a suspended job ready if its step can continue."""
+        """Makes a suspended job ready if one of its waits has ended."""
         if self.state == "suspended" and self.steps.can_continue():
             self.state = "ready"
             self._family.add_ready(self)
 
     def is_last_attempt(self) -> bool:
         assert self.subscription
-        retries = None if self.steps.pause == "retrying" else self.subscription.retries.get(self.message.tag)
-        return self.is_at_group_limit() or (retries is not None and self.failures >= retries)
+        retries = self.subscription.retries.get(self.message.tag)
+        return self.steps.pause != "retrying" and self._has_no_retry(self._own_failures, retries)
 
-    def is_last_try(self, retries: int | None) -> bool:
-        """Reports whether the function of a step has no retry left. None stands for the default."""
+    def is_last_try(self, failures: int, retries: int | None) -> bool:
+        """Reports whether a step that has failed so often has no retry left. None stands for the default."""
         assert self.subscription
         if retries is None:
             retries = self.subscription.retries.get(self.message.tag)
         if retries is None and self._max_failures() < 0:
             retries = _DEFAULT_STEP_RETRIES
-        return self.is_at_group_limit() or (retries is not None and self.failures >= retries)
+        return self._has_no_retry(failures, retries)
 
-    def is_at_group_limit(self) -> bool:
-        return self.failures + 1 == self._max_failures()
+    def _has_no_retry(self, failures: int, retries: int | None) -> bool:
+        return failures + 1 == self._max_failures() or (retries is not None and failures >= retries)
+
+    def tries_of(self, failures: int) -> Line:
+        """Returns the fields of a reply that describe a step which has failed so often."""
+        is_at_limit = self._has_no_retry(failures, None)
+        return {"failures": failures, "at_group_limit": is_at_limit, "last_try": self.is_last_try(failures, None)}
+
+    def reset_failures(self) -> None:
+        self._failures = self._own_failures = 0
 
     def as_child(self) -> Line:
         """Returns the entry of this job, which has ended, in the reply to its parent's gather."""
@@ -121,10 +130,8 @@ class InlineJob:
         line |= {"job": 0, "id": self.id, "topic": self.topic, "group": self.group, "queue": 0, "token": self.attempts}
         line |= {
             "attempt": self.attempts - self._suspensions,
-            "failures": self.failures,
+            "failures": self._failures,
             "last_attempt": self.is_last_attempt(),
-            "at_group_limit": self.is_at_group_limit(),
-            "last_try": self.is_last_try(None),
             "properties": {**(self.message.properties or {})},
         }
         line["body_base64"] = base64.b64encode(self.message.body)
@@ -190,11 +197,15 @@ class InlineJob:
         elif line["type"] == "postpone":
             self.state, self.is_deferred = "retrying", bool(self.steps.stop) or line["delay_ms"] > 0
         elif line["type"] in ("fail", "reject"):
-            self.failures += 1
+            self._failures += 1
             self.traceback = line.get("traceback", "")
             assert self.attempt
-            rejected = line["type"] == "reject" or (self.attempt.is_last and not line.get("ignore_retries"))
-            self.state = "dead" if rejected or self.failures == self._max_failures() else "retrying"
+            is_dead = line["type"] == "reject"
+            if self.steps.pause != "retrying":
+                self._own_failures += 1
+                is_dead |= self.attempt.is_last and not line.get("ignore_retries")
+                is_dead |= self._own_failures == self._max_failures()
+            self.state = "dead" if is_dead else "retrying"
             self._error = line["error"] + (self.steps.runs.advice() if self.state == "dead" else "")
             self._error += f" [at {line['file']}:{line['line']}]" if "file" in line else ""
         else:

@@ -210,12 +210,25 @@ class _Store:
 
     async def _end_sleeps(self, blocking: bool) -> None:
         jobs = itertools.chain.from_iterable(self.messages())
-        timers = [(due_ms, job, job.steps.awaited) for job in jobs if (due_ms := job.steps.due_ms) is not None]
+        timers = [(due_ms, job, name) for job in jobs for due_ms, name in job.steps.timers()]
         for due_ms, job, name in sorted(timers, key=lambda timer: timer[0]):
-            if job.state == "suspended" and job.steps.awaited == name:
+            await self._run_until(due_ms, blocking)
+            if job.state in ("suspended", "ready") and name in job.steps.waits:
                 self.now_ms = max(self.now_ms, due_ms)
                 job.steps.follow_state()
-                await self.drain(False, blocking)
+        await self.drain(False, blocking)
+
+    async def _run_until(self, end_ms: int, blocking: bool) -> None:
+        """Runs the ready jobs, except those that have so many waits that they resume only after end_ms."""
+        later = []
+        try:
+            while job := self._pop():
+                if job.state == "ready" and job.steps.resume_ms > end_ms:
+                    later.append(job)
+                else:
+                    await self._run(job, blocking)
+        finally:
+            self._ready += later
 
     def _pop(self) -> InlineJob | None:
         with self.lock:

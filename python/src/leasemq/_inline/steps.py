@@ -6,19 +6,22 @@ import base64
 import json
 import math
 import threading
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from .._errors import Refused
 from .._message import JobState, Message
+from .._owntasks import overlap_text
 from .._result import JobStep
 from .._sender import jobwire
-from .._steps import PARENT, STEP_KEY, Line, key_of, overlap_text
+from .._steps import PARENT, STEP_KEY, Line, key_of
 from .._worker.call import Attempt
 from .runs import Runs
 
 _MAX_STEPS = 10_000
+_MS_PER_WAIT = 100  # as on a broker, a job with many waits lets this much time pass for each before it resumes
 _KINDS = {"begin": "run", "sleep": "sleep", "wait": "wait", "send": "send", "gather": "gather"}
 _SUSPENDED: Line = {"stopped": "suspended", "error": "the job is suspended"}
 _RETRYING: Line = {"stopped": "retrying", "error": "a step has failed, and will be retried"}
@@ -35,7 +38,6 @@ class Member(Protocol):
     state: JobState
     steps: InlineSteps
     attempt: Attempt | None
-    failures: int
 
     @property
     def has_ended(self) -> bool: ...
@@ -43,8 +45,9 @@ class Member(Protocol):
     def withdraw(self) -> None: ...
     def resume(self) -> None: ...
     def is_last_attempt(self) -> bool: ...
-    def is_last_try(self, retries: int | None) -> bool: ...
-    def is_at_group_limit(self) -> bool: ...
+    def is_last_try(self, failures: int, retries: int | None) -> bool: ...
+    def tries_of(self, failures: int) -> Line: ...
+    def reset_failures(self) -> None: ...
 
 
 class Family(Protocol):
@@ -77,7 +80,8 @@ class InlineSteps:
         self._signals: dict[tuple[str, str], bytes] = {}  # by name and key
         self._unread: list[tuple[str, str]] = []
         self._order: list[str | tuple[str, str]] = []  # of the steps and signals
-        self.awaited = ""  # the name of the latest step that has suspended the job
+        self._failed_tries = Counter[str]()  # by step
+        self.resume_ms = 0  # when the job runs again if only some of its waits have ended
         self.begin_attempt()
 
     def begin_attempt(self) -> None:
@@ -85,7 +89,8 @@ class InlineSteps:
         self.runs = Runs()
         self._failures: dict[str, list[str]] = {}  # the keys of each step's failed children, until they are final
         self._pause: Line = {}
-        self._suspended: dict[str, str] = {}  # the kinds of the steps that have to wait, by name
+        self.waits: dict[str, _Step] = {}  # the steps that have to wait
+        self._wait_of_root = ""  # the first of them whose line lacks in_branch
         self._paused: list[Callable[[Line], None]] = []  # they give the replies that wait for the running functions
 
     @property
@@ -94,16 +99,20 @@ class InlineSteps:
         return str((self.stop or self._pause).get("stopped", ""))
 
     @property
-    def due_ms(self) -> int | None:
-        """The end of the sleep or the timeout for which the job is suspended."""
-        return self._saved[self.awaited].due_ms if self._job.state == "suspended" else None
+    def awaited(self) -> str:
+        """The name of the wait that times out first."""
+        return min(self.waits, key=lambda name: self.waits[name].due_ms or math.inf, default="")
+
+    def timers(self) -> list[tuple[int, str]]:
+        """Returns the ends of the sleeps and timeouts for which the job is suspended, with the names of their steps."""
+        waits = self.waits.items() if self._job.state == "suspended" else ()
+        return [(step.due_ms, name) for name, step in waits if step.due_ms is not None]
 
     def awaited_children(self) -> list[Member]:
         return [child for step in self._saved.values() for child in step.children.values()]
 
     def can_continue(self) -> bool:
-        step = self._saved[self.awaited]
-        return self._is_due(step) or self._is_complete(step)
+        return any(self._is_due(step) or self._is_complete(step) for step in self.waits.values())
 
     def signal(self, name: str, key: str, value: bytes) -> int:
         with self._family.lock:
@@ -167,10 +176,10 @@ class InlineSteps:
             return outcome
         if (overdue := self.runs.overdue) and not self.stop:
             if overdue["name"] in self._saved or self._fail(overdue) is not _RETRYING:
-                self._job.failures = 0
+                self._job.reset_failures()
                 return {"type": "postpone", "delay_ms": 0}
             self._pause = _RETRYING
-        return outcome | {"ignore_retries": True} if self.pause == "retrying" else outcome
+        return outcome
 
     def follow_state(self) -> None:
         """Does what the job's new state means for itself, its children and its parent."""
@@ -186,9 +195,8 @@ class InlineSteps:
     def request(self, line: Line, on_reply: Callable[[Line], None] | None, parts: list[bytes]) -> None:
         def answer(reply: Line) -> None:
             if on_reply:
-                tries = {"failures": self._job.failures, "at_group_limit": self._job.is_at_group_limit()}
-                tries |= {"last_attempt": self._job.is_last_attempt(), "last_try": self._job.is_last_try(None)}
-                on_reply(reply | tries)
+                tries = self._job.tries_of(self._failed_tries[line.get("name", "")])
+                on_reply(reply | tries | {"last_attempt": self._job.is_last_attempt()})
 
         with self._family.lock:
             reply = self._serve(line, [child for part in parts for child in json.loads(part)])
@@ -250,13 +258,14 @@ class InlineSteps:
                 self._read_signal(step)
                 if ms == 1:  # timeout=0 only looks for a signal, so the test need not let time pass
                     step.due_ms = self._family.now_ms
-        return self._await(name, step, children)
+        return self._await(name, step, children, "in_branch" in line)
 
     def _fail(self, line: Line) -> Line:
         name = line["name"]
         if line.get("postponed"):
             return _POSTPONED
-        if not line.get("rejected") and not self._job.is_last_try(line["retries"]):
+        if not line.get("rejected") and not self._job.is_last_try(self._failed_tries[name], line["retries"]):
+            self._failed_tries[name] += 1
             return _RETRYING
         reply = {"saved": True, "failed": True, "error_type": line["error_type"], "error": line["error"]}
         self._saved[name] = _Step("run", reply=reply)
@@ -264,7 +273,7 @@ class InlineSteps:
         self.runs.unstored.add(name)
         return reply
 
-    def _await(self, name: str, step: _Step, children: list[Line]) -> Line:
+    def _await(self, name: str, step: _Step, children: list[Line], is_in_branch: bool) -> Line:
         keys = [child["child_key"] for child in children]
         for key, fields in zip(keys, children, strict=True):
             if key not in step.children and not step.reply:
@@ -272,7 +281,7 @@ class InlineSteps:
                 child.steps.parent = self._job
         if not step.reply and not self._is_complete(step):
             if not self._is_due(step):
-                return self._suspend(name, step)
+                return self._suspend(name, step, is_in_branch)
             step.reply = {"timed_out": True}
             for key, child in step.children.items():
                 if child.state != "done":
@@ -287,14 +296,13 @@ class InlineSteps:
         self._failures[name] = [key for key in keys if key in ended and ended[key]["state"] == "failed"]
         return step.reply | {"children": [ended.get(key, {"state": "timed_out"}) for key in keys]}
 
-    def _suspend(self, name: str, step: _Step) -> Line:
-        for other, kind in self._suspended.items():
-            if kind != "gather" or step.kind != "gather":
+    def _suspend(self, name: str, step: _Step, is_in_branch: bool) -> Line:
+        if not is_in_branch:
+            if (other := self._wait_of_root) and not self.waits[other].kind == step.kind == "gather":
                 return self._stop("rejected", overlap_text(other, name))
-        # Of several steps, the job awaits the first to time out, because nothing else would notice that.
-        if not self._suspended or (step.due_ms or math.inf) < (self._saved[self.awaited].due_ms or math.inf):
-            self.awaited = name
-        self._suspended[name] = step.kind
+            self._wait_of_root = name
+        self.resume_ms = self._family.now_ms + _MS_PER_WAIT * len(self.waits)
+        self.waits[name] = step
         return _SUSPENDED
 
     def _is_due(self, step: _Step) -> bool:
@@ -309,7 +317,7 @@ class InlineSteps:
         self.runs.followers.setdefault(name, follower)
         if name in self.runs.unstored:
             self.runs.unstored.remove(name)
-            self._job.failures = 0
+            self._job.reset_failures()
         for key in self._failures.pop(name, ()):
             step = self._saved[name]
             step.final.setdefault(key, step.children[key].as_child())
@@ -318,7 +326,7 @@ class InlineSteps:
     def _add(self, name: str, step: _Step) -> _Step:
         self._saved[name] = step
         self._order.append(name)
-        self._job.failures = 0
+        self._job.reset_failures()
         return step
 
     def _stop(self, outcome: str, error: str) -> Line:

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from contextvars import Context
 from typing import Any
 
-from .._branches import Branch
+from .._branches import Branch, current_task
 from .._children import Failed
 from .._errors import Postpone
 from .._steps import Exchange, Retrying, Stopped, Suspended, acomplete, complete, running_branch
@@ -47,9 +47,12 @@ class Parallel:
 
     async def acall(self) -> dict[Any, Any]:
         try:
+            if self._steps:
+                await acomplete(self._steps.pause_if_behind())
             async with asyncio.TaskGroup() as group:  # no branch raises, so only the caller's cancellation cancels them
                 for key in self._functions:
                     group.create_task(self._arun(key), context=self._context_of(key))
+            return await acomplete(self._join())
         except asyncio.CancelledError:
             if self._steps:
                 # A suspension may be waiting for what a cancelled branch was meant to do.
@@ -57,7 +60,6 @@ class Parallel:
                     self._steps.branch.stop = self._steps.branch.stop or pause
                 self._steps.note_cancellation("step.aparallel")
             raise
-        return await acomplete(self._join())
 
     def _context_of(self, key: object) -> Context:
         context = process.copy_context()
@@ -78,9 +80,12 @@ class Parallel:
             self._results[key] = value
 
     async def _arun(self, key: object) -> None:
+        self._branches[key].tasks.note_function(current_task())
         with self._keeping_error(key):
             value = self._functions[key]()
             self._results[key] = await value if inspect.isawaitable(value) else value
+            if self._steps:
+                self._steps.note_return()
 
     @contextmanager
     def _keeping_error(self, key: object) -> Iterator[None]:

@@ -14,8 +14,8 @@ from .. import _children, _stepvalues
 from .._branches import current_task
 from .._children import Failed, Timeout
 from .._errors import Duplicate, Error, Postpone, Reject, Retry
-from .._job import Job, Link, _in_event_loop, running_job, step_retries
-from .._steps import TIMEOUT_TYPE, Exchange, Line, Mistake, Steps, acomplete, complete, timeout_fields
+from .._job import Job, Link, _in_event_loop, running_job, running_try
+from .._steps import TIMEOUT_TYPE, Exchange, Line, Mistake, Steps, acomplete, complete, is_last_try, timeout_fields
 from . import djangohooks, process, stepitems
 from .call import Attempt, _shorten
 from .errorgroups import choose, first_unexpected, reason_of
@@ -88,6 +88,7 @@ class Run:
         if steps and self._retries is None:
             self._retries = steps.retries
         self._has_stated_tries = tries is not None or self._retries is not None
+        self._is_last_try = False
         self._ran_ms = 0
         self._num_cancellations = _count_cancellations()
         self._cause: BaseException | None = None  # of a failure outside a job
@@ -173,13 +174,13 @@ class Run:
         return self._codec.read_iterators(items, was_iterator=True) if self._steps else items
 
     def __enter__(self) -> None:
-        self._retries_token = step_retries.set((self._job, self._retries))
+        self._try_token = running_try.set((self._job, self._is_last_try))
         self._token, self._started = running_step.set((self._job, self._name)), time.monotonic()
 
     def __exit__(self, raised: type[BaseException] | None, *_: object) -> None:
         self._ran_ms = int((time.monotonic() - self._started) * 1000)
         running_step.reset(self._token)
-        step_retries.reset(self._retries_token)
+        running_try.reset(self._try_token)
         if not raised and self._job and self._job._link.noticed:  # the function has given up
             self._job._raise_if_cancelled()
 
@@ -200,11 +201,12 @@ class Run:
             if steps.may_have_been_passed(self._name):
                 fields["with_last_error"] = True
             entry: Line | None = None
-            reply: Line = {}
-            if fields or not steps.begin_if_new(self._name):
+            if fields or (reply := steps.begin_if_new(self._name)) is None:
                 entry = steps.replay(self._name, "run")
                 reply = entry or (yield from steps.request("begin", name=self._name, **fields))
-            steps.check_not_cancelled(self._name, has_failed="last_error_type" in reply)
+            self._is_last_try = is_last_try(reply, self._retries)
+            has_failures = bool(reply.get("failures") or (self._job and self._job.failures))
+            steps.check_not_cancelled(self._name, is_retried=has_failures and "last_error_type" in reply)
             if reply.get("last_error_type") == _CANCELLED_UNDER_0_11 and steps.may_have_been_passed(self._name):
                 raise steps.reject(
                     f"step {self._name!r} cannot run again, because the job has cancelled it under 0.11 and gone on:"
