@@ -46,6 +46,7 @@ func TestMixedDirectory(t *testing.T) {
 		r.writeLateWithoutDelivery(prefix + "missed")
 		r.writeSteps(prefix + "steps")
 		r.writeStepRecovery(prefix + "recovery")
+		r.writeStepTries(prefix + "tries")
 		r.writeFormerTopic(prefix + "former")
 		r.writeKeyHolders(prefix + "holders")
 		r.writeReplacements(prefix + "replaced")
@@ -76,6 +77,7 @@ func TestMixedDirectory(t *testing.T) {
 	wantAllOfVersion15(t, dir)
 	wantAllRecordsOf(t, dir, 16)
 	wantRows(t, dir, codec.RowWorker, codec.RowTaskGroups, codec.RowKeyTag, codec.RowMemberCopy)
+	wantRows(t, dir, codec.RowJobTries, codec.RowStepTries)
 	wantChangedRecordsOfVersion10(t, dir)
 	wantRowsOfVersion9(t, dir)
 	if *newArchive != "" {
