@@ -41,6 +41,7 @@ func TestSessionsBelongToUsers(t *testing.T) {
 			protocol.OpFinish:          &protocol.FinishRequest{Session: session.Session, Entries: []protocol.FinishEntry{{Receipt: receipt}}},
 			protocol.OpOutput:          &protocol.OutputRequest{Session: session.Session, Entries: []protocol.OutputEntry{{Receipt: receipt}}},
 			protocol.OpReportStalled:   &protocol.ReportStalledRequest{Session: session.Session},
+			protocol.OpReportRunning:   &protocol.ReportRunningRequest{Session: session.Session, Receipt: receipt},
 			protocol.OpDeclareTasks:    &protocol.DeclareTasksRequest{Session: session.Session, Topic: "orders"},
 			protocol.OpDeclare:         &protocol.DeclareRequest{Session: session.Session, Group: "g", Topic: "jobs"},
 			protocol.OpProgress:        &protocol.ProgressRequest{Session: session.Session, Notes: make([]protocol.ProgressNote, 1)},
@@ -174,6 +175,7 @@ func TestRightsOfEveryRequest(t *testing.T) {
 		protocol.OpCompareSites:   true,
 		protocol.OpShowShards:     true,
 		protocol.OpListSteps:      true, // it needs two rights: see TestAResultThatItsReaderMayNotSeeIsHiddenAndStopsTheParent
+		protocol.OpListRunning:    true, // see TestRunningStepsNeedTheRightsToLookAtTheGroupAndTheTopic
 		protocol.OpListTopics:     true, protocol.OpListTopicRules: true, protocol.OpListGroups: true, protocol.OpListStalled: true, protocol.OpListBacklog: true,
 	}
 	root.addUser("one")

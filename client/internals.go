@@ -155,6 +155,14 @@ func (d deliveryInternals) ChangeSteps(ctx context.Context, changes []stepChange
 	return d.Owner.changeSteps(ctx, changes)
 }
 
+func (d deliveryInternals) ReportTarget() (target clienthook.ReportTarget, ok bool) {
+	return d.Owner.reportTarget()
+}
+
+func (d deliveryInternals) ReportRunning(ctx context.Context, tries []protocol.ReportedTry) error {
+	return d.Owner.reportRunning(ctx, tries)
+}
+
 func (d deliveryInternals) ExpandedBodyBytes() int { return d.Owner.expandedBodyBytes() }
 
 func (d deliveryInternals) BorrowBody() ([]byte, error) { return d.Owner.borrowBody() }

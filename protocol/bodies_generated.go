@@ -2580,6 +2580,59 @@ func (m *ListOpenRequest) Decode(b []byte) error {
 }
 
 // Append appends the encoded body to dst.
+func (m *ListRunningAnswer) Append(dst []byte) []byte {
+	dst = appendU64(dst, m.NowMs)
+	dst = appendCount(dst, len(m.Tries))
+	for i := range m.Tries {
+		x := &m.Tries[i]
+		dst = appendU64(dst, x.BeganAgoMs)
+		dst = appendBool(dst, x.Failed)
+		dst = appendU64(dst, x.RanMs)
+		dst = appendShort(dst, x.Name)
+		dst = appendShort(dst, x.ErrorType)
+		dst = appendShort(dst, x.Error)
+	}
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *ListRunningAnswer) Decode(b []byte) error {
+	r := reader{b: b, body: "LIST_RUNNING answer"}
+	m.NowMs = r.u64("now ms")
+	m.Tries = resize(m.Tries, r.count("tries", 20, MaxStepEntries))
+	for i := range m.Tries {
+		r.entry("tries", i)
+		x := &m.Tries[i]
+		x.BeganAgoMs = r.u64("began_ago_ms")
+		x.Failed = r.bool("failed")
+		x.RanMs = r.u64("ran_ms")
+		r.text("name", MaxFieldBytes, &x.Name)
+		r.text("error_type", MaxFieldBytes, &x.ErrorType)
+		r.text("error", MaxFieldBytes, &x.Error)
+	}
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
+func (m *ListRunningRequest) Append(dst []byte) []byte {
+	dst = appendShort(dst, m.Group)
+	dst = appendShort(dst, m.Topic)
+	dst = appendU16(dst, m.Queue)
+	dst = appendU64(dst, m.Offset)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *ListRunningRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "LIST_RUNNING request"}
+	r.text("group", MaxWireNameBytes, &m.Group)
+	r.text("topic", MaxWireNameBytes, &m.Topic)
+	m.Queue = r.u16("queue")
+	m.Offset = r.u64("offset")
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
 func (m *ListSchedulesAnswer) Append(dst []byte) []byte {
 	dst = appendBool(dst, m.More)
 	dst = appendCount(dst, len(m.Rows))
@@ -4175,6 +4228,43 @@ func (m *RegisterRequest) Decode(b []byte) error {
 			r.fail(Invalid, "provisional", 0, "is present but false")
 		}
 	}
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
+func (m *ReportRunningRequest) Append(dst []byte) []byte {
+	dst = appendU64(dst, m.Session)
+	dst = appendCount(dst, len(m.Tries))
+	for i := range m.Tries {
+		x := &m.Tries[i]
+		dst = appendU64(dst, x.BeganAgoMs)
+		dst = appendBool(dst, x.Failed)
+		dst = appendU64(dst, x.RanMs)
+		dst = appendShort(dst, x.Name)
+		dst = appendShort(dst, x.ErrorType)
+		dst = appendShort(dst, x.Error)
+	}
+	dst = appendShort(dst, m.Receipt)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *ReportRunningRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "REPORT_RUNNING request"}
+	m.Session = r.u64("session")
+	m.Tries = resize(m.Tries, r.count("tries", 20, MaxStepEntries))
+	for i := range m.Tries {
+		r.entry("tries", i)
+		x := &m.Tries[i]
+		x.BeganAgoMs = r.u64("began_ago_ms")
+		x.Failed = r.bool("failed")
+		x.RanMs = r.u64("ran_ms")
+		r.text("name", MaxFieldBytes, &x.Name)
+		r.text("error_type", MaxFieldBytes, &x.ErrorType)
+		r.text("error", MaxFieldBytes, &x.Error)
+	}
+	r.list = ""
+	m.Receipt = r.short("receipt")
 	return r.done()
 }
 

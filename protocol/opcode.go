@@ -126,6 +126,9 @@ const (
 
 	OpNoteBroadcast Opcode = 0x54
 
+	OpReportRunning Opcode = 0x56
+	OpListRunning   Opcode = 0x5f
+
 	OpShowShards Opcode = 0x59
 	OpSetShards  Opcode = 0x5d
 

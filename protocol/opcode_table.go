@@ -139,6 +139,9 @@ var opcodeTable = [256]opcodeRow{
 	OpKeepFilter:  {name: "KEEP_FILTER", traits: writes | repeatable, action: "group filter"},
 	OpShowSources: {name: "SHOW_SOURCES", traits: repeatable},
 
+	OpReportRunning: {name: "REPORT_RUNNING", traits: ofSession | repeatable | unthrottled},
+	OpListRunning:   {name: "LIST_RUNNING", traits: repeatable | listAnswer},
+
 	OpShowShards: {name: "SHOW_SHARDS", traits: repeatable},
 	OpSetShards:  {name: "SET_SHARDS", traits: writes | repeatable, action: "shard set"},
 

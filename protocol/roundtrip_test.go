@@ -47,6 +47,7 @@ func bodies() []Body {
 		&BeginBackupRequest{}, &BeginBackupAnswer{}, &ReadBackupRequest{}, &ReadBackupAnswer{}, &EndBackupRequest{},
 		&FollowLogRequest{}, &FollowLogAnswer{}, &MoveRequest{}, &RetireSiteRequest{}, &RetireSiteAnswer{}, &ReadLogRequest{}, &ReadLogAnswer{},
 		&CompareSitesRequest{}, &CompareSitesAnswer{}, &ForgetSiteRequest{},
+		&ReportRunningRequest{}, &ListRunningRequest{}, &ListRunningAnswer{},
 		&ProgressRequest{}, &PutTopicRequest{}, &ListTopicRulesAnswer{}, &PutUniqueRulesRequest{}, &ListUniqueRulesAnswer{},
 		&LoginRequest{}, &LoginAnswer{}, &PutUserRequest{}, &ListUsersAnswer{},
 	}

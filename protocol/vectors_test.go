@@ -613,6 +613,15 @@ func vectors() []vector {
 		answer("FENCE_SESSION", OpFenceSession, &FenceSessionAnswer{Leases: 2, Group: "billing", ConsumerID: "host-3:9921"}),
 		request("PROGRESS", OpProgress, &ProgressRequest{Session: session, Notes: []ProgressNote{{Token: 5<<32 | 17, Queue: 5, Offset: 41, AgoMs: 1500, Text: "page 7 of 12"}}}),
 		answer("PROGRESS", OpProgress, nil),
+		request("REPORT_RUNNING", OpReportRunning, &ReportRunningRequest{Session: session, Receipt: receipt, Tries: []ReportedTry{
+			{BeganAgoMs: 1500, Name: "search"},
+			{BeganAgoMs: 1400, Failed: true, RanMs: 30, Name: "charge", ErrorType: "Declined", Error: "no funds"},
+		}}),
+		answer("REPORT_RUNNING", OpReportRunning, nil),
+		request("LIST_RUNNING", OpListRunning, &ListRunningRequest{Group: "tasks", Topic: "tasks", Queue: 3, Offset: 17}),
+		answer("LIST_RUNNING", OpListRunning, &ListRunningAnswer{
+			NowMs: 1_700_000_000_000, Tries: []ReportedTry{{BeganAgoMs: 9500, Name: "search"}},
+		}),
 		request("WAIT", OpWait, &WaitRequest{
 			MessageID: [16]byte{5, 8: 0x40}, Topic: "prompts", Group: "inference", AwaitMs: 20_000, Follow: true, Token: 5<<32 | 17, Offset: 6,
 		}),

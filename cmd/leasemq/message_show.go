@@ -59,7 +59,8 @@ how the latest attempts ended, and the traceback of the last failure. For a fini
 keeps these for up to 24 hours. A count that it does not know is "-", or null in JSON.
 
 For a job with steps, it lists the steps, their values and the first children of each step, and says
-what an open job waits for. With -o json, it has all children and the whole values.
+what an open job waits for. A running step appears within about a second of its start. With -o json,
+it has all children and the whole values, and the running steps are in running_steps.
 
 A finished job is done, cancelled, dead, dropped or skipped. If the broker does not know which, the
 state is "ended". docs/reference/state-names.md explains the states.
@@ -334,12 +335,14 @@ func (a *app) readSteps(ctx context.Context, c *client.Client, m *client.Message
 type statusWithSteps struct {
 	messagejson.Status
 	Steps      []messagejson.Step `json:"steps,omitempty"`
+	Running    []messagejson.Step `json:"running_steps,omitempty"`
 	StepsError string             `json:"steps_error,omitempty"` // why steps may be missing
 }
 
 func withSteps(status messagejson.Status, steps []summary.Steps) statusWithSteps {
 	x := statusWithSteps{Status: status}
 	for i := range steps {
+		x.Running = append(x.Running, messagejson.RunningSteps(status.Groups[i].Group, &steps[i])...)
 		if x.Steps = append(x.Steps, messagejson.Steps(status.Groups[i].Group, &steps[i])...); steps[i].Err != nil {
 			x.StepsError = steps[i].Err.Error()
 		}
@@ -370,7 +373,7 @@ func showSteps(w io.Writer, m *client.MessageStatus, job *client.JobStatus, step
 }
 
 func showStepTable(w io.Writer, list []summary.Step) {
-	fmt.Fprintln(w, "NAME\tKIND\tSTATE\tADDED\tDURATION\tLEFT\tJOB\tVALUE")
+	fmt.Fprintln(w, "NAME\tKIND\tSTATE\tBEGAN\tDURATION\tLEFT\tJOB\tVALUE")
 	for i := range list {
 		s := &list[i]
 		showStep(w, s.Name, &s.Step, s.CountChildren())
@@ -397,7 +400,7 @@ func showStep(w io.Writer, name string, s *client.Step, value string) {
 		}
 	}
 	fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", cmp.Or(escaped(name), "?"), s.Kind, summary.StepStateName(s),
-		shownMoment(s.AddedAt), shownTime(summary.StepTook(s)), shownTime(s.Left), id, cmp.Or(value, "-"))
+		shownMoment(summary.StepBegan(s)), shownTime(summary.StepTook(s)), shownTime(s.Left), id, cmp.Or(value, "-"))
 }
 
 // shownHoldups are those that "message show" explains. It leaves the others to the commands about groups.

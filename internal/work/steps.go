@@ -182,6 +182,9 @@ func (s *jobSteps) serve(line *stepLine, send func(*stepReply)) error {
 		} else if op.inOrder {
 			defer close(next)
 		}
+		if line.Op == "begin" && err == nil && !reply.Saved {
+			s.attempt.NoteRunning(line.Name, line.duration())
+		}
 		if line.Request != 0 {
 			reply.setError(err)
 			reply.OnlyBranch = branch.IsPausedAlone()

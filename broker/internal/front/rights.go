@@ -146,6 +146,7 @@ func rights() map[protocol.Opcode]func(*leader.Request) request.Right {
 		// The handlers also check the topic of the job, and those of its children.
 		protocol.OpListSteps: named(look, group, func(r *protocol.ListStepsRequest) string { return r.Group }),
 
+		protocol.OpListRunning:  named(look, group, func(r *protocol.ListRunningRequest) string { return r.Group }),
 		protocol.OpShowAttempts: named(look, group, func(r *protocol.ShowAttemptsRequest) string { return r.Group }),
 		protocol.OpListDead:     named(look, group, func(r *protocol.ListDeadRequest) string { return r.Group }),
 		protocol.OpListLeases:   named(look, group, func(r *protocol.ListLeasesRequest) string { return r.Group }),

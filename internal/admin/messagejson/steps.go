@@ -16,6 +16,7 @@ type Step struct {
 	Kind    string    `json:"kind"`
 	State   string    `json:"state"`
 	Awaited bool      `json:"awaited,omitempty"` // the job waits for it
+	BeganAt time.Time `json:"began_at,omitzero"`
 	AddedAt time.Time `json:"added_at,omitzero"`
 	EndedAt time.Time `json:"ended_at,omitzero"`
 	// DurationS is how long a function or a done child has taken, or the length of a sleep or a time-out.
@@ -39,11 +40,14 @@ type Step struct {
 	Children    []Step  `json:"children,omitempty"`
 }
 
-// Steps returns the JSON form of the steps of a job in a group.
+// Steps returns the JSON form of the steps of a job in a group, without its running functions.
 func Steps(group string, steps *summary.Steps) (list []Step) {
 	awaited := steps.Awaited()
 	for i := range steps.List {
 		s := &steps.List[i]
+		if summary.IsRunning(&s.Step) {
+			continue
+		}
 		x := stepOf(&s.Step)
 		x.Group, x.Awaited = group, s == awaited
 		for k := range s.Children {
@@ -54,11 +58,24 @@ func Steps(group string, steps *summary.Steps) (list []Step) {
 	return list
 }
 
+// RunningSteps returns the JSON form of the running functions of a job in a group.
+func RunningSteps(group string, steps *summary.Steps) (list []Step) {
+	for i := range steps.List {
+		if s := &steps.List[i].Step; summary.IsRunning(s) {
+			x := stepOf(s)
+			x.Group, x.State, x.EndedAt = group, summary.StepStateName(s), time.Time{}
+			list = append(list, x)
+		}
+	}
+	return list
+}
+
 func stepOf(s *client.Step) Step {
 	x := Step{
 		Name: s.Name, Key: s.Key, Kind: s.Kind.String(), State: s.State.String(), AddedAt: s.AddedAt.UTC(),
 		DurationS: timetext.Seconds(s.Duration), LeftS: timetext.Seconds(s.Left), Topic: s.Topic, Ending: string(s.Ending),
-		EndedAt: s.EndedAt.UTC(), KeepOpen: s.KeepOpen, Unread: s.Unread, Uncaught: s.Uncaught,
+		BeganAt: summary.StepBegan(s).UTC(), EndedAt: s.EndedAt.UTC(),
+		KeepOpen: s.KeepOpen, Unread: s.Unread, Uncaught: s.Uncaught,
 	}
 	switch s.Kind {
 	case client.StepWait:

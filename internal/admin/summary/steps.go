@@ -21,7 +21,8 @@ type Step struct {
 	Children []client.Step // those that have failed first, then the open ones
 }
 
-// Steps are the steps of a job in one group, in the order in which they were stored.
+// Steps are the steps of a job in one group, in the order in which they were stored. The tries that its holder has
+// only reported come last, and have no AddedAt.
 type Steps struct {
 	List     []Step
 	Finished bool  // the job has finished
@@ -31,13 +32,18 @@ type Steps struct {
 // StepsOf reads the steps of a job, with values of at most maxValueBytes, or whole ones if that is 0. The user sees
 // none without the right to look at the group.
 func StepsOf(ctx context.Context, c *client.Client, m *client.MessageStatus, job *client.JobStatus, maxValueBytes int) (s Steps) {
+	var tries []client.Step
+	var triesErr error
+	if job.State == client.JobRunning { // first, so that a function that ends meanwhile is in one of the lists
+		tries, triesErr = reportedTries(ctx, c, m, job.Group)
+	}
 	stored, err := c.ListSteps(ctx, client.StepsOptions{
 		Group: job.Group, Topic: m.Topic, Queue: m.Queue, Offset: m.Offset, MaxValueBytes: maxValueBytes,
 	})
-	if !errors.Is(err, client.ErrNotAllowed) {
+	if err = cmp.Or(err, triesErr); !errors.Is(err, client.ErrNotAllowed) {
 		s.Err = err
 	}
-	s.List, s.Finished = NestSteps(stored.Steps), stored.Finished
+	s.List, s.Finished = NestSteps(addTries(stored.Steps, tries)), stored.Finished
 	return s
 }
 
@@ -94,6 +100,8 @@ func WaitsFor(kind client.StepKind, name string) string {
 func StepStateName(s *client.Step) string {
 	switch {
 	case s.State == client.StepLost, s.State == client.StepExpired:
+	case IsRunning(s):
+		return "running"
 	case s.Kind == client.StepSend:
 		return "sent"
 	case s.Kind == client.StepRewind:
@@ -112,7 +120,7 @@ func StepStateName(s *client.Step) string {
 	return strings.ReplaceAll(s.State.String(), "_", " ")
 }
 
-// StepTook returns how long a step has taken, or 0 if it is open or the time is unknown.
+// StepTook returns how long a step has taken, or 0 if it waits or the time is unknown.
 func StepTook(s *client.Step) time.Duration {
 	switch {
 	case s.Kind == client.StepRun, s.Kind == client.StepChild && s.State == client.StepDone:

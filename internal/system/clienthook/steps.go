@@ -35,3 +35,9 @@ type StepSupport struct {
 	// that does not know those must not run it.
 	NeedsRecovery bool
 }
+
+// ReportTarget identifies a lease in the memory of one run of the broker. A report on running steps is lost when it changes.
+type ReportTarget struct {
+	Session, Token uint64
+	BrokerEpoch    uint32
+}

@@ -51,3 +51,11 @@ func OriginOfResult(
 	origin, ok = protocol.ParseOrigin(a.Origin)
 	return origin, ok, nil
 }
+
+// ListRunning returns what the holder of a job has reported about its running steps.
+func ListRunning(
+	ctx context.Context, c *client.Client, r protocol.ListRunningRequest,
+) (answer protocol.ListRunningAnswer, err error) {
+	err = clienthook.Of(c).Call(ctx, protocol.OpListRunning, r.Validate(), &r, &answer)
+	return answer, err
+}

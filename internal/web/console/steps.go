@@ -165,12 +165,12 @@ func stepRowOf(s *client.Step, now time.Time) stepRow {
 		Failed: s.Uncaught || slices.Contains(failedStates, s.State), Open: s.State == client.StepOpen, Unread: s.Unread,
 		Unhandled: s.Uncaught || s.State == client.StepFailed || s.State == client.StepLost,
 		Value:     strings.ToValidUTF8(string(s.Value), "\uFFFD"), Added: s.AddedAt.UTC(), DurationS: s.Duration.Seconds(), LeftS: s.Left.Seconds(),
-		Began: s.AddedAt.UTC(), TookS: -1,
+		Began: summary.StepBegan(s).UTC(), TookS: -1,
 	}
 	switch {
-	case s.AddedAt.IsZero(): // its record is gone
-	case s.Kind == client.StepRun: // it is stored when it ends
-		row.Began, row.TookS = row.Began.Add(-s.Duration), s.Duration.Seconds()
+	case row.Began.IsZero(): // its record is gone
+	case s.Kind == client.StepRun:
+		row.TookS = s.Duration.Seconds()
 	case row.Open:
 		row.TookS = max(now.Sub(s.AddedAt), 0).Seconds()
 	case !s.EndedAt.IsZero():

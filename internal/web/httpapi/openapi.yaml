@@ -1104,7 +1104,8 @@ components:
             `open`, `done`, `failed`, `closed` for a final failure, `timed_out` or `lost`. In a finished job, a step can also be
             `cancelled`, or `expired` if retention has deleted its record.
         awaited: {type: boolean, description: The job waits for this step.}
-        added_at: {type: string, format: date-time}
+        began_at: {type: string, format: date-time}
+        added_at: {type: string, format: date-time, description: When the step was stored.}
         ended_at: {type: string, format: date-time}
         duration_s: {type: number, description: "How long a function or a done child has taken, or the length of a sleep or a time-out."}
         left_s: {type: number, description: The rest of the sleep or the time-out of an open step.}

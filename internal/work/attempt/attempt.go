@@ -84,6 +84,7 @@ type Attempt struct {
 	panicked     error  // see NotePanic
 	returned     bool   // the job's code has returned
 	finished     bool
+	reporter     reporter
 }
 
 // savedStep is a stored step, with the children that it awaits by their keys.
@@ -160,6 +161,7 @@ func (a *Attempt) Finish(err error) error {
 		}
 	}
 	a.finished = true
+	a.reporter.stop()
 	a.changed.Broadcast()
 	stopped := a.stopped
 	a.mu.Unlock()

@@ -118,6 +118,7 @@ func (c *Call) RunFunction(retries *int, f func(context.Context)) (wasCancelled 
 		c.functions = map[*Call]bool{}
 		clienthook.Of(c.d).FollowLastTries(c.areLastTries)
 	}
+	c.noteRunning(c.name, 0)
 	if c.retries = retries; c.functions != nil {
 		c.functions[c] = c.stepCtx.Err() == nil
 	}

@@ -49,6 +49,8 @@ type failure struct {
 
 	plainSave *plumbing.StepChange // saves the failure of a plain step
 
+	endedAt time.Time // of a function that has failed in this attempt
+
 	numEarlierCalls int  // the steps that the job's code had called when it saw the failure
 	wasLastTry      bool // at the moment at which the function failed
 }

@@ -15,6 +15,8 @@ import (
 // finalMark ends the stored text of a step's last try. Nothing else tells it from the saved failure of a plain step.
 const finalMark = " [final]"
 
+func withoutMark(text []byte) []byte { return bytes.TrimSuffix(text, []byte(finalMark)) }
+
 // mayBePlain reports whether s is a saved failure that the job's code may have got as the function's own error.
 func mayBePlain(s *client.Step) bool {
 	return s.Kind == client.StepRun && s.State == client.StepClosed && !bytes.HasSuffix(s.Value, []byte(finalMark))

@@ -142,7 +142,7 @@ func (e *retryingError) Unwrap() []error { return []error{e.error, ErrRetrying} 
 // other. For a plain step it returns nil, and Proceed may save the failure.
 func (b *Branch) Fail(name string, try FailedTry) error {
 	a, jobsRetries := b.Attempt, b.retriesOrDefault(nil)
-	f := &failure{step: name, kind: unsavedRun, err: try.Err}
+	f := &failure{step: name, kind: unsavedRun, err: try.Err, endedAt: time.Now()}
 	f.wasLastTry = isRejection(try.Err) || try.SavesFailure && a.IsLastTry(name, try.Retries) || !try.SavesFailure && a.d.IsLastAttempt()
 	stored := RunError{Type: clip(try.Type, protocol.MaxFieldBytes), Text: clip(try.Text, maxErrorBytes)}
 	f.changes = []plumbing.StepChange{{Op: protocol.NoteFailure, Name: name, Key: stored.Type, Value: []byte(stored.Text), Duration: try.Ran}}
@@ -224,5 +224,6 @@ func (a *Attempt) endRun(name string, keepName bool) {
 		delete(a.used, name)
 	}
 	a.running--
+	a.noteEnded(name)
 	a.changed.Broadcast()
 }

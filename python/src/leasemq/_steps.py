@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import math
 import queue
 import threading
+import time
 import uuid
 from collections import deque
 from collections.abc import Callable, Generator, Iterator, Mapping
@@ -122,8 +124,8 @@ class Steps:
         self._abandoned: set[str] = set()  # such a step may be saved, if its replay was cancelled
         self._waiting: set[str] = set()  # the steps that may suspend the job
         self._ends: dict[str, Callable[[], None]] = {}  # see BusySteps.begin
-        self._unannounced: set[str] = set()  # the running steps whose begin line was omitted
-        self._writing = threading.RLock()  # guards that set until the line that depends on it is written
+        self._unannounced: dict[str, float] = {}  # the running steps whose begin line was omitted, and their starts
+        self._writing = threading.RLock()  # guards that dict until the line that depends on it is written
         self._has_listed = self._says_new is not None
         self._saved: dict[str, Line] | None = {} if self._has_listed else None  # the reply to list_saved
         self._stored: set[str] = set()  # the names of all stored steps
@@ -189,8 +191,23 @@ class Steps:
             # A timeout or a retry waits only for the functions that leasemq work knows of.
             if reply is None or not self.is_new(name) or self._timed or self.failed_tries:
                 return None
-            self._unannounced.add(name)
+            self._unannounced[name] = time.monotonic()
         return reply
+
+    def announce_slow(self, seconds: float) -> None:
+        """Writes the omitted begin lines of the functions that have run for so long, so that operators see them."""
+        if self._unannounced and self._writing.acquire(blocking=False):  # an alarm in one job may have leaked the lock
+            try:
+                self._announce(seconds)
+            finally:
+                self._writing.release()
+
+    def _announce(self, min_seconds: float = -math.inf) -> None:
+        for name, started in self._unannounced.copy().items():
+            if (seconds := time.monotonic() - started) >= min_seconds:
+                del self._unannounced[name]
+                line = {"type": "step", "job": self._number, "op": "begin", "name": name, "duration_ms": seconds * 1000}
+                self._channel.request_step(line, None, [])
 
     def release(self) -> None:
         self._job = self.unplanned_error = None
@@ -474,12 +491,11 @@ class Steps:
             elif op in ("save", "fail", "abandon"):
                 self._timed.discard(fields["name"])
             if op in ("save", "abandon"):
-                self._unannounced.discard(fields["name"])
+                self._unannounced.pop(fields["name"], None)
             else:  # the line may stop the attempt, after which only the steps that have begun can be saved
                 if op == "fail":
                     self._says_new = None
-                while self._unannounced:
-                    self._channel.request_step({**head, "op": "begin", "name": self._unannounced.pop()}, None, [])
+                self._announce()
             self._channel.request_step({**head, "op": op, **fields}, on_reply, parts)
 
     def ask(self, op: str, parts: list[bytes] | None = None, **fields: object) -> Exchange[Line]:

@@ -1,6 +1,7 @@
-// Package steps serves the requests about the steps of jobs: STEP (change.go), LIST_STEPS (list.go), SIGNAL (signal.go)
-// and RESUME_JOB (resume.go). It also appends the records that resume suspended jobs, save their time-outs, and retry and
-// cancel their children (progress.go). Package steptable holds the state and finds that work.
+// Package steps serves the requests about the steps of jobs: STEP (change.go), LIST_STEPS (list.go), SIGNAL (signal.go),
+// RESUME_JOB (resume.go), REPORT_RUNNING and LIST_RUNNING (running.go). It also appends the records that resume
+// suspended jobs, save their time-outs, and retry and cancel their children (progress.go). Package steptable holds the
+// state and finds that work.
 //
 // A method needs the journal lock unless its comment says otherwise.
 package steps
@@ -43,6 +44,7 @@ type Steps struct {
 	sweep   sweep
 	timers  *timingwheel.Wheel // of steptable.Timer.Job, on the lease clock
 	unread  unreadSignals
+	reports *reports
 	exempt  codec.JobPlace // the root of the tree of jobs that may exceed the limit on steps
 }
 
@@ -52,6 +54,7 @@ func New(nd *node.Node, leader Leader) *Steps { return &Steps{Node: nd, leader: 
 // TakeOver begins to watch the state for changes that let jobs continue.
 func (ss *Steps) TakeOver() {
 	ss.table = ss.State.Steps
+	ss.reports = newReports()
 	ss.table.OnChange = func(e steptable.Entry) { ss.changed = append(ss.changed, e) }
 	ss.table.OnUnread, ss.timers = ss.noteUnread, timingwheel.New(ss.NowMs())
 	ss.watchEndings()

@@ -14,7 +14,7 @@ from __future__ import annotations
 import _thread
 import os
 from collections.abc import Awaitable, Callable, Collection
-from concurrent.futures import Future
+from concurrent.futures import Future, wait
 from functools import partial
 from typing import Any
 
@@ -32,6 +32,7 @@ from .interrupter import Interrupter
 from .jobqueue import BatchQueue, JobQueue
 
 _NO_ASYNC = "cannot run after gevent or eventlet has patched threading; make it a def, or remove the patch"
+_SLOW_STEP_SECONDS = 0.25
 
 
 class UsageError(Exception):
@@ -101,6 +102,8 @@ class _Worker:
             self._start_threads()
         self._report_ready()
         process.start_thread("leasemq reader", self._read)
+        if any(s.has_steps or any(t.has_steps for t in s.tasks.values()) for s in self._subscriptions.values()):
+            process.start_thread("leasemq steps", self._announce_slow_steps)
         if in_main_thread:
             if not self._green:
                 self._loop.move_to_background()
@@ -179,6 +182,13 @@ class _Worker:
                     return
             del lines, line  # an idle reader must not keep the bodies
         os._exit(1)  # leasemq work has died, so other workers get the jobs
+
+    def _announce_slow_steps(self) -> None:
+        while not wait([self._stopped], _SLOW_STEP_SECONDS).done:
+            for steps in [attempt.steps for attempt in self._attempts.copy().values()]:
+                if steps:
+                    steps.announce_slow(_SLOW_STEP_SECONDS)
+            steps = None  # an idle thread must not keep a job's saved values
 
     def _accept(self, line: dict[str, Any]) -> None:
         subscription = self._subscriptions[line["topic"], line["group"]]
