@@ -37,7 +37,7 @@ func (t *Table) Hash(sessionID func(slot uint32) uint64) uint64 {
 			c := t.cursors.At(ci)
 			put(c.start, c.next, uint64(c.leased), uint64(c.requeued), uint64(c.ahead), c.finished, c.skipped,
 				c.unreadable, c.dropped, c.voidToken, c.keptByReset)
-			t.index.walk(&c.entries, func(offset uint64, i uint32) bool {
+			t.index.Walk(&c.entries, func(offset uint64, i uint32) bool {
 				e := t.entries.At(i)
 				holder := uint64(0)
 				if e.state == leased {
@@ -208,7 +208,7 @@ func (t *Table) auditCursor(ci uint32, held map[uint32]uint32) (n int, err error
 	c := t.cursors.At(ci)
 	var leasedN, requeuedN, aheadN, readyN, keyReadyN, unseenN, asideN, deadN uint32
 	var unfinishedBelow uint64
-	t.index.walk(&c.entries, func(offset uint64, i uint32) bool {
+	t.index.Walk(&c.entries, func(offset uint64, i uint32) bool {
 		n++
 		e := t.entries.At(i)
 		if e.offset != offset || e.cursor != ci {
@@ -245,7 +245,7 @@ func (t *Table) auditCursor(ci uint32, held map[uint32]uint32) (n int, err error
 				}
 			case e.inPlace():
 				unseenN++
-				if t.index.get(unseenTree(ci), &c.unseen, offset) != i {
+				if t.index.Get(unseenTree(ci), &c.unseen, offset) != i {
 					err = fmt.Errorf("offset %d keeps its place, but is missing from the tree of unseen messages",
 						offset)
 				}
@@ -257,7 +257,7 @@ func (t *Table) auditCursor(ci uint32, held map[uint32]uint32) (n int, err error
 			}
 		case dead:
 			deadN++
-			if timed || e.ready || t.index.get(deadTree(ci), &c.dead, offset) != i {
+			if timed || e.ready || t.index.Get(deadTree(ci), &c.dead, offset) != i {
 				err = fmt.Errorf("offset %d is a dead letter: ready %t, timer %t", offset, e.ready, timed)
 			}
 		case finished:
@@ -345,7 +345,7 @@ func (t *Table) auditTombstones() error {
 			m := s.rows.At(i)
 			c := t.cursors.At(m.cursorIndex())
 			if c.sub != slot || m.offset >= c.next || s.find(m.cursorIndex(), m.offset) != i ||
-				t.index.get(m.cursorIndex(), &c.entries, m.offset) != 0 {
+				t.index.Get(m.cursorIndex(), &c.entries, m.offset) != 0 {
 				return fmt.Errorf("the tombstone of offset %d of queue %d does not match the cursor of subscription %d",
 					m.offset, c.queue, t.subs.At(slot).id)
 			}
@@ -395,7 +395,7 @@ func (t *Table) auditNotes() error {
 func (t *Table) countGarbage() (total, done int) {
 	for _, g := range t.garbage.subs {
 		for _, ci := range g.cursors {
-			t.index.walk(&t.cursors.At(ci).entries, func(_ uint64, i uint32) bool {
+			t.index.Walk(&t.cursors.At(ci).entries, func(_ uint64, i uint32) bool {
 				total++
 				if t.entries.At(i).state == finished {
 					done++

@@ -117,7 +117,7 @@ func (t *Table) EachBlockingJob(group, from uint32, limit int, visit func(Blocki
 		if room, _, _ := t.leaseRoomOfKey(k); room > 0 {
 			continue
 		}
-		e := t.entries.At(t.index.get(member.cursor, &c.entries, member.offset))
+		e := t.entries.At(t.index.Get(member.cursor, &c.entries, member.offset))
 		if cause, blocks := g.causeOf(e); blocks {
 			job := KeyJob{t.subs.At(c.sub).id, c.queue, member.offset}
 			visit(BlockingJob{job, t.keys.rows.At(k).hash, cause, e.sinceMs})

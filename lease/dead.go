@@ -15,7 +15,7 @@ func (t *Table) makeDead(c *cursor, i uint32) {
 	e := t.entries.Mut(i)
 	e.state, e.atMs, e.published = dead, 0, false
 	t.noteChanged(c, e.offset, true)
-	t.index.set(deadTree(e.cursor), &c.dead, e.offset, i)
+	t.index.Set(deadTree(e.cursor), &c.dead, e.offset, i)
 	c.nDead++
 	s := t.subs.Mut(c.sub)
 	s.nUnpublished++
@@ -35,7 +35,7 @@ func (t *Table) leaveDead(c *cursor, i uint32) {
 	if l := t.keyQueueOf(i); l != 0 {
 		t.keyQueues.Mut(l).dead--
 	}
-	t.index.remove(deadTree(e.cursor), &c.dead, e.offset)
+	t.index.Remove(deadTree(e.cursor), &c.dead, e.offset)
 	c.nDead--
 	t.unlinkEntry(&t.subs.Mut(c.sub).dead, i)
 	t.dead--
@@ -128,12 +128,12 @@ func (t *Table) Discard(r *codec.Discard, stampMs int64) {
 // list and has no timer. i is 0 if the message is finished or already has an entry.
 func (t *Table) takeUndelivered(ci uint32, offset uint64) (c *cursor, i uint32) {
 	c = t.cursors.Mut(ci)
-	if i = t.takeBlocked(ci, c, offset); i != 0 || offset < c.next || t.index.get(ci, &c.entries, offset) != 0 {
+	if i = t.takeBlocked(ci, c, offset); i != 0 || offset < c.next || t.index.Get(ci, &c.entries, offset) != 0 {
 		return c, i
 	}
 	i = t.entries.Alloc()
 	*t.entries.Mut(i) = entry{offset: offset, cursor: ci}
-	t.index.set(ci, &c.entries, offset, i)
+	t.index.Set(ci, &c.entries, offset, i)
 	c.ahead++
 	return c, i
 }
@@ -205,7 +205,7 @@ func (t *Table) EachDead(slot uint32, queue uint16, from uint64, visit func(Dead
 	if c.nDead == 0 {
 		return
 	}
-	t.index.walkFrom(&c.dead, from, func(_ uint64, i uint32) bool { return visit(t.deadLetter(i)) })
+	t.index.WalkFrom(&c.dead, from, func(_ uint64, i uint32) bool { return visit(t.deadLetter(i)) })
 }
 
 // DeadAt returns the dead letter at an offset. ok is false if the message is not a dead letter.

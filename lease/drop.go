@@ -107,14 +107,14 @@ func (t *Table) freeGarbage(limit int) (more bool) {
 		ci := g.cursors[len(g.cursors)-1]
 		c := t.cursors.Mut(ci)
 		switch {
-		case c.entries.height > 0:
-			t.index.takeLeaf(&c.entries, t.freeEntry)
-		case c.unseen.height > 0:
-			t.index.takeLeaf(&c.unseen, func(uint32) {})
-		case c.dead.height > 0:
-			t.index.takeLeaf(&c.dead, func(uint32) {})
-		case c.suspects.height > 0:
-			t.index.takeLeaf(&c.suspects, func(uint32) {})
+		case !c.entries.IsEmpty():
+			t.index.TakeLeaf(&c.entries, t.freeEntry)
+		case !c.unseen.IsEmpty():
+			t.index.TakeLeaf(&c.unseen, func(uint32) {})
+		case !c.dead.IsEmpty():
+			t.index.TakeLeaf(&c.dead, func(uint32) {})
+		case !c.suspects.IsEmpty():
+			t.index.TakeLeaf(&c.suspects, func(uint32) {})
 		case c.keys != 0:
 			t.freeCursorKeys(ci, c)
 		default:
@@ -164,10 +164,10 @@ func (t *Table) detachCursorKeys(keys uint32) {
 // keyQueue, or finally the cursorKeys itself. Freeing a keyQueue refreshes the other keyQueues of its key.
 func (t *Table) freeCursorKeys(ci uint32, c *cursor) {
 	switch x := t.cursorKeys.Mut(c.keys); {
-	case x.blocked.height > 0:
-		t.index.takeLeaf(&x.blocked, func(uint32) {})
-	case x.links.height > 0:
-		t.index.takeLeaf(&x.links, func(uint32) {})
+	case !x.blocked.IsEmpty():
+		t.index.TakeLeaf(&x.blocked, func(uint32) {})
+	case !x.links.IsEmpty():
+		t.index.TakeLeaf(&x.links, func(uint32) {})
 	case x.firstQueue != 0:
 		l := t.keyQueues.Mut(x.firstQueue)
 		l.leased, l.requeued, l.dead, l.blocked = 0, 0, 0, 0

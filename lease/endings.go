@@ -104,7 +104,7 @@ func (w *rowWriter) endings(s *sub, cursors []uint32) {
 		if c.ahead == 0 {
 			continue
 		}
-		w.v.index.walkFrom(&c.entries, c.next, func(offset uint64, i uint32) bool {
+		w.v.index.WalkFrom(&c.entries, c.next, func(offset uint64, i uint32) bool {
 			if e := w.v.entries.At(i); e.state == finished && e.ending != e.ending.stored() {
 				w.endingMark(c.queue, e.ending.mark(), offset)
 			}
@@ -150,7 +150,7 @@ func (l *Loader) endingMark(ci uint32, x codec.EndingMark) bool {
 		m.cursor |= uint32(x.Kind) << markShift
 		return fits
 	}
-	i := t.index.get(ci, &c.entries, x.Offset)
+	i := t.index.Get(ci, &c.entries, x.Offset)
 	if i == 0 || t.entries.At(i).ending != endedDiscarded || x.Kind == codec.MarkSkipped {
 		return false
 	}

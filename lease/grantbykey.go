@@ -58,7 +58,7 @@ func (t *Table) grantKeyed(g *grantBatch, ci uint32, run *codec.GrantRun, keys [
 		t.grantRun(g, ci, run)
 	}
 	for k, key := range keys {
-		i := t.index.get(ci, &c.entries, run.Offset+uint64(k))
+		i := t.index.Get(ci, &c.entries, run.Offset+uint64(k))
 		if key == 0 || i == 0 || t.keyQueueOf(i) != 0 {
 			continue
 		}
@@ -228,7 +228,7 @@ func (t *Table) EachForKey(slot uint32, queue uint16, visit func(offset uint64) 
 			}
 		}
 	}
-	t.index.walk(&t.cursorKeys.At(c.keys).blocked, func(offset uint64, _ uint32) bool { return visit(offset) })
+	t.index.Walk(&t.cursorKeys.At(c.keys).blocked, func(offset uint64, _ uint32) bool { return visit(offset) })
 }
 
 // KeyRoom returns how many new messages of a key may be delivered from the cursor of a queue at nowMs. A result of 0

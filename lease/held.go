@@ -22,7 +22,7 @@ func (t *Table) EachHeld(slot uint32, queue uint16, from uint64, limit int, visi
 	if c.leased == 0 {
 		return limit, 0, false
 	}
-	t.index.walkFrom(&c.entries, from, func(offset uint64, i uint32) bool {
+	t.index.WalkFrom(&c.entries, from, func(offset uint64, i uint32) bool {
 		if limit == 0 {
 			next, more = offset, true
 			return false

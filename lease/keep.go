@@ -43,7 +43,7 @@ func (t *Table) Keep(r *codec.Keep, stampMs int64) {
 func (t *Table) addUnseen(ci uint32, c *cursor, offset uint64, stampMs int64) {
 	i := t.entries.Alloc()
 	*t.entries.Mut(i) = entry{offset: offset, cursor: ci, sinceMs: stampMs, state: requeued, ending: endedUnseen}
-	t.index.set(ci, &c.entries, offset, i)
+	t.index.Set(ci, &c.entries, offset, i)
 	c.requeued++
 	t.subs.Mut(c.sub).requeued++
 	t.makeReady(i)

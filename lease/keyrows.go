@@ -122,11 +122,11 @@ func (w *rowWriter) keys(ci uint32) {
 	}
 	for _, i := range w.v.membersByCursor[ci] {
 		m := w.v.keyMembers.At(i)
-		if e := w.v.entries.At(w.v.index.get(ci, &c.entries, m.offset)); e.state != requeued || !e.ready {
+		if e := w.v.entries.At(w.v.index.Get(ci, &c.entries, m.offset)); e.state != requeued || !e.ready {
 			add(m.offset, m.keyQueue)
 		}
 	}
-	w.v.index.walk(&keys.blocked, add)
+	w.v.index.Walk(&keys.blocked, add)
 	if len(row.Messages) > 0 {
 		w.row(codec.RowKeys, row.Append(w.buf))
 	}
@@ -177,7 +177,7 @@ func (l *Loader) keyRow(kind codec.RowKind, b []byte) error {
 			return fmt.Errorf("offset %d has key hash %d, which is zero or precedes every cursor", m.Offset, m.Key)
 		}
 		c := t.cursors.At(l.cursor)
-		i := t.index.get(l.cursor, &c.entries, m.Offset)
+		i := t.index.Get(l.cursor, &c.entries, m.Offset)
 		switch {
 		case i != 0 && t.entries.At(i).state != finished && t.keyQueueOf(i) == 0:
 			t.joinKey(i, m.Key)
@@ -202,13 +202,13 @@ func (t *Table) hashKeys(put func(...uint64)) {
 			}
 			put(uint64(t.subs.At(slot).id), uint64(c.queue))
 			keyOf := func(l uint32) uint64 { return t.keys.rows.At(t.keyQueues.At(l).key).hash }
-			t.index.walk(&c.entries, func(offset uint64, i uint32) bool {
+			t.index.Walk(&c.entries, func(offset uint64, i uint32) bool {
 				if l := t.keyQueueOf(i); l != 0 {
 					put(offset, keyOf(l))
 				}
 				return true
 			})
-			t.index.walk(&t.cursorKeys.At(c.keys).blocked, func(offset uint64, l uint32) bool {
+			t.index.Walk(&t.cursorKeys.At(c.keys).blocked, func(offset uint64, l uint32) bool {
 				put(offset, keyOf(l))
 				return true
 			})
@@ -263,7 +263,7 @@ func (t *Table) auditCursorKeys(ci uint32) (members, blocked int, err error) {
 		}
 		return found[l]
 	}
-	t.index.walk(&c.entries, func(_ uint64, i uint32) bool {
+	t.index.Walk(&c.entries, func(_ uint64, i uint32) bool {
 		l := t.keyQueueOf(i)
 		if l == 0 {
 			return true
@@ -284,7 +284,7 @@ func (t *Table) auditCursorKeys(ci uint32) (members, blocked int, err error) {
 		}
 		return err == nil
 	})
-	t.index.walk(&keys.blocked, func(_ uint64, l uint32) bool {
+	t.index.Walk(&keys.blocked, func(_ uint64, l uint32) bool {
 		of(l).blocked++
 		blocked++
 		return true

@@ -3,6 +3,8 @@ package lease
 import (
 	"cmp"
 	"slices"
+
+	"github.com/leasemq/leasemq/internal/container/radix"
 )
 
 // This file implements ordering and limits by key. A group can deliver the messages of a key one at a time and in
@@ -64,8 +66,8 @@ type cursorKeys struct {
 	nOpen               uint32
 	nInOpen             uint32 // messages that the open keyQueues have to deliver
 	nBlocked            uint32
-	blocked             tree // maps the offset of each blocked message to its keyQueue
-	links               tree // maps each offset in a chain of blocked messages to the next one (parked.go)
+	blocked             radix.Tree // maps the offset of each blocked message to its keyQueue
+	links               radix.Tree // maps each offset in a chain of blocked messages to the next one (parked.go)
 }
 
 // keyMember assigns an unfinished entry to the keyQueue of its key.
@@ -469,7 +471,7 @@ func (t *Table) leaveReady(c *cursor, i uint32) {
 		t.cursorKeys.Mut(c.keys).nReady--
 		t.countInOpen(t.keyQueues.At(l), -1)
 	} else if e.inPlace() {
-		t.index.remove(unseenTree(e.cursor), &c.unseen, e.offset)
+		t.index.Remove(unseenTree(e.cursor), &c.unseen, e.offset)
 		c.nUnseen--
 	} else {
 		t.unlinkEntry(&c.ready, i)

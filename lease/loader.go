@@ -169,7 +169,7 @@ func (l *Loader) newMessage(r *codec.MessageRow) error {
 		return fmt.Errorf("the message at offset %d has no cursor", r.Offset)
 	}
 	c := t.cursors.Mut(l.cursor)
-	if t.index.get(l.cursor, &c.entries, r.Offset) != 0 || t.tombstones.find(l.cursor, r.Offset) != 0 {
+	if t.index.Get(l.cursor, &c.entries, r.Offset) != 0 || t.tombstones.find(l.cursor, r.Offset) != 0 {
 		return fmt.Errorf("two messages at offset %d", r.Offset)
 	}
 	if state(r.State) == finished && r.Offset < c.next { // format version 1 stores tombstones as message rows
@@ -188,7 +188,7 @@ func (l *Loader) newMessage(r *codec.MessageRow) error {
 		attempts: r.Attempts, ordinal: r.Ordinal, renewals: r.Renewals,
 		failures: r.Failures, expiries: r.Expiries, losses: r.Losses, state: state(r.State), ending: ending(r.Ending),
 	}
-	t.index.set(l.cursor, &c.entries, r.Offset, i)
+	t.index.Set(l.cursor, &c.entries, r.Offset, i)
 	if r.Offset >= c.next {
 		c.ahead++
 	} else if e.state != finished {
@@ -238,7 +238,7 @@ func (l *Loader) makeReady(r *codec.MemoryRow) error {
 	for _, m := range r.Messages {
 		i := uint32(0)
 		if l.cursor != 0 && t.cursors.At(l.cursor).queue == m.Queue {
-			i = t.index.get(l.cursor, &t.cursors.At(l.cursor).entries, m.Offset)
+			i = t.index.Get(l.cursor, &t.cursors.At(l.cursor).entries, m.Offset)
 		}
 		if i == 0 || t.entries.At(i).state != requeued || !t.entries.At(i).releasedWithoutDelay() ||
 			t.entries.At(i).ready {
@@ -257,7 +257,7 @@ func (l *Loader) shorten(r *codec.MemoryRow) error {
 	for _, m := range r.Messages {
 		i := uint32(0)
 		if l.cursor != 0 && t.cursors.At(l.cursor).queue == m.Queue {
-			i = t.index.get(l.cursor, &t.cursors.At(l.cursor).entries, m.Offset)
+			i = t.index.Get(l.cursor, &t.cursors.At(l.cursor).entries, m.Offset)
 		}
 		if i == 0 || t.entries.At(i).state != leased || t.entries.At(i).ready {
 			return fmt.Errorf("offset %d of queue %d is listed as a shortened lease twice, or is not leased",
@@ -274,7 +274,7 @@ func (l *Loader) countUnseen(r *codec.UnseenRow) error {
 	for _, m := range r.Messages {
 		i := uint32(0)
 		if l.cursor != 0 {
-			i = t.index.get(l.cursor, &t.cursors.At(l.cursor).entries, m.Offset)
+			i = t.index.Get(l.cursor, &t.cursors.At(l.cursor).entries, m.Offset)
 		}
 		if i == 0 || m.Grants == 0 || m.Grants > t.entries.At(i).attempts || t.entries.At(i).unseen > 0 {
 			return fmt.Errorf("the count of %d unseen grants does not match the message at offset %d",
@@ -312,7 +312,7 @@ func (l *Loader) addTombstones(r *codec.SettledRow) error {
 			return fmt.Errorf("a finished message belongs to the unknown queue %d", m.Queue)
 		}
 		ci := t.queues[l.sub][m.Queue]
-		if c := t.cursors.At(ci); m.Offset >= c.next || t.index.get(ci, &c.entries, m.Offset) != 0 ||
+		if c := t.cursors.At(ci); m.Offset >= c.next || t.index.Get(ci, &c.entries, m.Offset) != 0 ||
 			t.tombstones.find(ci, m.Offset) != 0 {
 			return fmt.Errorf("offset %d of queue %d is listed as finished, but is a duplicate or lies ahead of the cursor",
 				m.Offset, m.Queue)

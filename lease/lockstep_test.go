@@ -54,7 +54,7 @@ func (l *lockstep) entry(sub uint32, in state) (queue uint16, offset, token uint
 		queue = uint16(l.r.IntN(l.live.Queues(slot)))
 		c := l.live.cursors.At(l.live.queues[slot][queue])
 		skip := l.r.IntN(12)
-		l.live.index.walk(&c.entries, func(at uint64, i uint32) bool {
+		l.live.index.Walk(&c.entries, func(at uint64, i uint32) bool {
 			if e := l.live.entries.At(i); e.state == in {
 				offset, token = at, e.token
 				skip--

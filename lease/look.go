@@ -88,7 +88,7 @@ func (t *Table) Look(slot uint32, queue uint16, offset uint64) (l Look) {
 func (t *Table) IsOpenOrDead(slot uint32, queue uint16, offset uint64) (yes, hasEntry bool) {
 	ci := t.queues[slot][queue]
 	c := t.cursors.At(ci)
-	if i := t.index.get(ci, &c.entries, offset); i != 0 {
+	if i := t.index.Get(ci, &c.entries, offset); i != 0 {
 		e := t.entries.At(i)
 		return e.state != finished && !e.cancelled(), true
 	}

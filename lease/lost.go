@@ -65,7 +65,7 @@ func (t *Table) settleLost(ci uint32, offset, token uint64, stampMs int64) {
 // The returned entry is on no list and has no timer. If the record contradicts the state, takeLost counts a violation
 // and returns 0.
 func (t *Table) takeLost(ci uint32, c *cursor, offset, token uint64) (i uint32) {
-	i = t.index.get(ci, &c.entries, offset)
+	i = t.index.Get(ci, &c.entries, offset)
 	switch {
 	case !t.lostToken(token):
 		t.violate("token %d of offset %d was not lost", token, offset)
@@ -78,7 +78,7 @@ func (t *Table) takeLost(ci uint32, c *cursor, offset, token uint64) (i uint32) 
 	case i == 0:
 		i = t.entries.Alloc()
 		*t.entries.Mut(i) = entry{offset: offset, cursor: ci}
-		t.index.set(ci, &c.entries, offset, i)
+		t.index.Set(ci, &c.entries, offset, i)
 		c.ahead++
 		return i
 	}

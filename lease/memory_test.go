@@ -290,7 +290,7 @@ func TestForgettingIsBounded(t *testing.T) {
 	if err := auditAll(table); err != nil {
 		t.Fatal(err)
 	}
-	if table.index.nodes.Len() != 0 || table.tombstones.byKey.Chains() != 1 || table.tombstones.rows.Len() != 0 {
-		t.Errorf("%d nodes and %d chains hold nothing", table.index.nodes.Len(), table.tombstones.byKey.Chains())
+	if table.index.Nodes() != 0 || table.tombstones.byKey.Chains() != 1 || table.tombstones.rows.Len() != 0 {
+		t.Errorf("%d nodes and %d chains hold nothing", table.index.Nodes(), table.tombstones.byKey.Chains())
 	}
 }

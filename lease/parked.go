@@ -1,5 +1,7 @@
 package lease
 
+import "github.com/leasemq/leasemq/internal/container/radix"
+
 // A blocked message has never been delivered and waits for its key, although the cursor has passed it. It has no entry.
 // Instead, two trees of its cursor index it by offset. One tree maps the offset to the keyQueue. The other chains the
 // blocked messages of each keyQueue by storing the distance to the next one. A message that is removed from the middle
@@ -25,8 +27,8 @@ type messagePlace struct {
 func (t *Table) block(ci uint32, offset, hash uint64) {
 	l := t.ensureKeyQueue(ci, hash)
 	x, keys := t.keyQueues.Mut(l), t.ensureCursorKeys(ci)
-	t.index.set(blockedTree(ci), &keys.blocked, offset, l)
-	t.index.set(linkTree(ci), &keys.links, offset, linkEnd)
+	t.index.Set(blockedTree(ci), &keys.blocked, offset, l)
+	t.index.Set(linkTree(ci), &keys.links, offset, linkEnd)
 	if x.chainLen == 0 {
 		x.head = offset
 	} else {
@@ -48,13 +50,13 @@ func (t *Table) linkBlocked(ci uint32, keys *cursorKeys, offset, next uint64) {
 		t.farLinks[messagePlace{offset, ci}] = next
 		distance = linkFar - linkEnd
 	}
-	t.index.replace(linkTree(ci), &keys.links, offset, uint32(distance)+linkEnd)
+	t.index.Replace(linkTree(ci), &keys.links, offset, uint32(distance)+linkEnd)
 }
 
 // nextInChain returns the offset that follows offset in a chain of blocked messages. ok is false at the end of the
 // chain.
-func nextInChain(index *radix, far map[messagePlace]uint64, ci uint32, keys *cursorKeys, offset uint64) (next uint64, ok bool) {
-	switch distance := index.get(linkTree(ci), &keys.links, offset); distance {
+func nextInChain(index *radix.Index, far map[messagePlace]uint64, ci uint32, keys *cursorKeys, offset uint64) (next uint64, ok bool) {
+	switch distance := index.Get(linkTree(ci), &keys.links, offset); distance {
 	case linkEnd:
 		return 0, false
 	case linkFar:
@@ -73,7 +75,7 @@ func (t *Table) blockedIn(ci uint32, offset uint64) uint32 {
 	if keys == 0 {
 		return 0
 	}
-	return t.index.get(blockedTree(ci), &t.cursorKeys.At(keys).blocked, offset)
+	return t.index.Get(blockedTree(ci), &t.cursorKeys.At(keys).blocked, offset)
 }
 
 // unblock removes a message from the blocked messages and returns the index of its keyQueue, or 0 if it was not
@@ -84,14 +86,14 @@ func (t *Table) unblock(ci uint32, offset uint64) uint32 {
 		return 0
 	}
 	x, keys := t.keyQueues.Mut(l), t.ensureCursorKeys(ci)
-	t.index.remove(blockedTree(ci), &keys.blocked, offset)
+	t.index.Remove(blockedTree(ci), &keys.blocked, offset)
 	x.blocked--
 	keys.nBlocked--
 	t.blocked--
 	t.countInOpen(x, -1)
-	for x.chainLen > 0 && t.index.get(blockedTree(ci), &keys.blocked, x.head) == 0 {
+	for x.chainLen > 0 && t.index.Get(blockedTree(ci), &keys.blocked, x.head) == 0 {
 		next, _ := nextInChain(&t.index, t.farLinks, ci, keys, x.head)
-		t.index.remove(linkTree(ci), &keys.links, x.head)
+		t.index.Remove(linkTree(ci), &keys.links, x.head)
 		delete(t.farLinks, messagePlace{x.head, ci})
 		x.head = next
 		x.chainLen--
@@ -117,7 +119,7 @@ func (t *Table) takeBlocked(ci uint32, c *cursor, offset uint64) (i uint32) {
 	}
 	i = t.entries.Alloc()
 	*t.entries.Mut(i) = entry{offset: offset, cursor: ci}
-	t.index.set(ci, &c.entries, offset, i)
+	t.index.Set(ci, &c.entries, offset, i)
 	t.keyMembers.add(keyMember{offset, ci, l})
 	return i
 }
@@ -125,7 +127,7 @@ func (t *Table) takeBlocked(ci uint32, c *cursor, offset uint64) (i uint32) {
 // nextBlocked returns the lowest offset at or above from at which c has a blocked message.
 func (t *Table) nextBlocked(c *cursor, from uint64) (offset uint64, ok bool) {
 	if c.keys != 0 && t.cursorKeys.At(c.keys).nBlocked > 0 {
-		t.index.walkFrom(&t.cursorKeys.At(c.keys).blocked, from, func(at uint64, _ uint32) bool {
+		t.index.WalkFrom(&t.cursorKeys.At(c.keys).blocked, from, func(at uint64, _ uint32) bool {
 			offset, ok = at, true
 			return false
 		})

@@ -117,7 +117,7 @@ func (t *Table) KeepsTombstonesSince(slot uint32, sinceMs int64) bool {
 
 // isFinished reports whether a message has a finished entry or a tombstone.
 func (t *Table) isFinished(cursor uint32, offset uint64) bool {
-	i := t.index.get(cursor, &t.cursors.At(cursor).entries, offset)
+	i := t.index.Get(cursor, &t.cursors.At(cursor).entries, offset)
 	return i != 0 && t.entries.At(i).state == finished || t.tombstones.find(cursor, offset) != 0
 }
 

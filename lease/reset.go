@@ -73,7 +73,7 @@ func (t *Table) Reset(r *codec.Reset, stampMs int64, begin func(topic uint32, qu
 		for _, offset := range cancelled[i] {
 			c, e := t.cursors.Mut(ci), t.entries.Alloc()
 			*t.entries.Mut(e) = entry{offset: offset, cursor: ci, ending: endedCancelled}
-			t.index.set(ci, &c.entries, offset, e)
+			t.index.Set(ci, &c.entries, offset, e)
 			c.ahead++
 			t.finish(ci, c, e, stampMs)
 		}
@@ -87,7 +87,7 @@ func (t *Table) CancelledFrom(slot uint32, starts []codec.NewStart) [][]uint64 {
 	offsets, indexOf := make([][]uint64, len(starts)), make([]int, len(t.queues[slot]))
 	for i, q := range starts {
 		indexOf[q.Queue] = i + 1
-		t.index.walkFrom(&t.cursors.At(t.queues[slot][q.Queue]).entries, q.Next, func(offset uint64, e uint32) bool {
+		t.index.WalkFrom(&t.cursors.At(t.queues[slot][q.Queue]).entries, q.Next, func(offset uint64, e uint32) bool {
 			if t.entries.At(e).ending == endedCancelled {
 				offsets[i] = append(offsets[i], offset)
 			}
@@ -136,7 +136,7 @@ func (t *Table) replaceCursor(slot uint32, q codec.NewStart, dropDead bool) {
 		t.detachCursorKeys(old.keys)
 	}
 	var dead []uint32
-	t.index.walk(&old.dead, func(_ uint64, i uint32) bool {
+	t.index.Walk(&old.dead, func(_ uint64, i uint32) bool {
 		dead = append(dead, i)
 		return true
 	})
@@ -176,12 +176,12 @@ func (t *Table) moveDead(from, to, i uint32) {
 		n.cursor = to
 		t.notes.add(n)
 	}
-	t.index.remove(deadTree(from), &old.dead, e.offset)
-	t.index.remove(from, &old.entries, e.offset)
+	t.index.Remove(deadTree(from), &old.dead, e.offset)
+	t.index.Remove(from, &old.entries, e.offset)
 	old.nDead--
 	e.cursor = to
-	t.index.set(to, &c.entries, e.offset, i)
-	t.index.set(deadTree(to), &c.dead, e.offset, i)
+	t.index.Set(to, &c.entries, e.offset, i)
+	t.index.Set(deadTree(to), &c.dead, e.offset, i)
 	c.nDead++
 	if e.offset < c.next {
 		c.keptByReset++
@@ -268,20 +268,20 @@ func (t *Table) countFrom(c *cursor, offset uint64) (from, before messageCounts)
 	all := messageCounts{uint64(c.leased), uint64(c.requeued), uint64(c.nDead), uint64(c.ahead)}
 	if c.keys != 0 {
 		all.unleased += uint64(t.cursorKeys.At(c.keys).nBlocked)
-		t.index.walkFrom(&t.cursorKeys.At(c.keys).blocked, offset, func(uint64, uint32) bool {
+		t.index.WalkFrom(&t.cursorKeys.At(c.keys).blocked, offset, func(uint64, uint32) bool {
 			from.unleased++
 			return true
 		})
 	}
 	first := from.unleased == all.unleased-uint64(c.requeued)
-	t.index.walk(&c.entries, func(least uint64, _ uint32) bool {
+	t.index.Walk(&c.entries, func(least uint64, _ uint32) bool {
 		first = first && least >= offset
 		return false
 	})
 	if first {
 		return all, before
 	}
-	t.index.walkFrom(&c.entries, offset, func(at uint64, i uint32) bool {
+	t.index.WalkFrom(&c.entries, offset, func(at uint64, i uint32) bool {
 		switch t.entries.At(i).state {
 		case leased:
 			from.leased++
@@ -307,7 +307,7 @@ func (t *Table) filterRun(g *grantBatch, ci uint32, run *codec.GrantRun) {
 			c.skipped++
 			continue
 		}
-		i := t.index.get(ci, &c.entries, offset)
+		i := t.index.Get(ci, &c.entries, offset)
 		if i == 0 || t.entries.At(i).state != requeued {
 			t.violate("offset %d is filtered out, but is neither requeued nor blocked", offset)
 			continue

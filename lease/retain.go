@@ -18,7 +18,7 @@ func (t *Table) UnsettledBetween(slot uint32, queue uint16, from, end uint64, vi
 		return true
 	}
 	stopped := false
-	t.index.walkFrom(&c.entries, from, func(offset uint64, i uint32) bool {
+	t.index.WalkFrom(&c.entries, from, func(offset uint64, i uint32) bool {
 		if offset >= end {
 			return false
 		}
@@ -79,7 +79,7 @@ func (t *Table) DropMessage(topic uint32, queue uint16, offset uint64, stampMs i
 // dropAt drops a message that a pop found to be deleted. The message must be requeued, blocked, or the next one of the
 // cursor.
 func (t *Table) dropAt(g *grantBatch, ci uint32, c *cursor, offset uint64) {
-	switch i := t.index.get(ci, &c.entries, offset); {
+	switch i := t.index.Get(ci, &c.entries, offset); {
 	case i != 0 && t.entries.At(i).state == requeued, i == 0 && t.isBlocked(ci, offset):
 		t.drop(ci, offset, g.stampMs)
 	case i == 0 && offset == c.next:
@@ -104,7 +104,7 @@ func (t *Table) drop(ci uint32, offset uint64, stampMs int64) {
 		t.dropped++
 		return
 	}
-	i := t.index.get(ci, &c.entries, offset)
+	i := t.index.Get(ci, &c.entries, offset)
 	if e := t.entries.At(i); e.state == leased {
 		if h, ok := t.keyHoldFor(i); ok && t.OnLeaseDropped != nil {
 			t.OnLeaseDropped(e.holder, h)
@@ -143,7 +143,7 @@ func (t *Table) advanceCursor(ci uint32, begin uint64) (n uint64) {
 		return n
 	}
 	var done []uint32
-	t.index.walk(&c.entries, func(offset uint64, i uint32) bool {
+	t.index.Walk(&c.entries, func(offset uint64, i uint32) bool {
 		switch {
 		case offset < from:
 		case offset >= begin:

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/container/radix"
 	"github.com/leasemq/leasemq/internal/container/slab"
 )
 
@@ -19,7 +20,7 @@ type View struct {
 	results      *slab.Slab[result]
 	notes        *slab.Slab[note]
 	past         *slab.Slab[pastAttempts]
-	index        radix
+	index        radix.Index
 	epochs       []epochSpan
 	firstPopMark []uint32
 	keysView
@@ -33,7 +34,7 @@ func (t *Table) Freeze() *View {
 	return &View{
 		subs: t.subs.Freeze(), cursors: t.cursors.Freeze(), entries: t.entries.Freeze(), popMarks: t.popMarks.Freeze(),
 		tombstones: t.tombstones.rows.Freeze(), notes: t.notes.rows.Freeze(), past: t.past.rows.Freeze(),
-		index: radix{nodes: t.index.nodes.Freeze()}, NextSub: t.nextSub,
+		index: t.index.Freeze(), NextSub: t.nextSub,
 		results: t.results.rows.Freeze(),
 		epochs:  slices.Clone(t.epochs), firstPopMark: slices.Clone(t.firstPopMark), keysView: t.freezeKeys(),
 	}
@@ -50,7 +51,7 @@ func (t *Table) Thaw() {
 	t.notes.rows.Thaw()
 	t.past.rows.Thaw()
 	t.thawKeys()
-	t.index.nodes.Thaw()
+	t.index.Thaw()
 }
 
 // EpochRows calls emit with one snapshot row per epoch, oldest first. It returns the first error from emit.
@@ -135,7 +136,7 @@ func (w *rowWriter) subscription(s *sub, cursors []uint32) {
 		}
 		w.row(codec.RowCursor, row.Append(w.buf))
 		w.reset(c)
-		w.v.index.walk(&c.entries, func(_ uint64, i uint32) bool { return w.message(w.v.entries.At(i)) })
+		w.v.index.Walk(&c.entries, func(_ uint64, i uint32) bool { return w.message(w.v.entries.At(i)) })
 		// Only messages that were released without delay keep their order in the ready lists. The others get a timer
 		// again when the snapshot is loaded, as they do in a replay.
 		w.ready(c.ready.head)

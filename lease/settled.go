@@ -109,7 +109,7 @@ func (t *Table) makeTombstone(ci uint32, c *cursor, i uint32) {
 	default:
 		c.finished++
 	}
-	t.index.remove(ci, &c.entries, m.offset)
+	t.index.Remove(ci, &c.entries, m.offset)
 	t.entries.Free(i)
 	t.finishedEntries--
 	t.appendTombstone(c.sub, t.tombstones.add(m))

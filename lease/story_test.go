@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/container/radix"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -219,8 +220,8 @@ func auditAll(t *Table) error {
 	for _, cursors := range all {
 		for _, ci := range cursors {
 			c := t.cursors.At(ci)
-			for _, tree := range []*tree{&c.entries, &c.unseen, &c.dead, &c.suspects} {
-				n, err := countNodes(&t.index, tree)
+			for _, tree := range []*radix.Tree{&c.entries, &c.unseen, &c.dead, &c.suspects} {
+				n, err := t.index.CountNodes(tree)
 				if err != nil {
 					return err
 				}
@@ -228,8 +229,8 @@ func auditAll(t *Table) error {
 			}
 		}
 	}
-	if nodes != t.index.nodes.Len() {
-		return fmt.Errorf("%d nodes in trees, %d in the slab", nodes, t.index.nodes.Len())
+	if nodes != t.index.Nodes() {
+		return fmt.Errorf("%d nodes in trees, %d in the slab", nodes, t.index.Nodes())
 	}
 	return nil
 }

@@ -33,7 +33,7 @@ func (t *Table) countLoss(e *entry) {
 func (t *Table) addSuspect(i uint32) {
 	if e := t.entries.At(i); e.suspect() {
 		c := t.cursors.Mut(e.cursor)
-		t.index.set(suspectTree(e.cursor), &c.suspects, e.offset, i)
+		t.index.Set(suspectTree(e.cursor), &c.suspects, e.offset, i)
 		c.nSuspects++
 		t.subs.Mut(c.sub).nSuspects++
 		if l := t.keyQueueOf(i); l != 0 {
@@ -45,7 +45,7 @@ func (t *Table) addSuspect(i uint32) {
 // removeSuspect undoes addSuspect when entry i stops being ready.
 func (t *Table) removeSuspect(c *cursor, i uint32) {
 	if e := t.entries.At(i); e.suspect() {
-		t.index.remove(suspectTree(e.cursor), &c.suspects, e.offset)
+		t.index.Remove(suspectTree(e.cursor), &c.suspects, e.offset)
 		c.nSuspects--
 		t.subs.Mut(c.sub).nSuspects--
 	}
@@ -86,7 +86,7 @@ func (t *Table) NextWantedSuspect(slot uint32, queue uint16, nowMs int64, wants 
 	if c.nSuspects == 0 {
 		return 0, false
 	}
-	t.index.walk(&c.suspects, func(at uint64, i uint32) bool {
+	t.index.Walk(&c.suspects, func(at uint64, i uint32) bool {
 		offset, ok = at, t.keyAllowsStart(i, nowMs) && (wants == nil || wants(queue, at))
 		return !ok
 	})
@@ -107,7 +107,7 @@ func (t *Table) keyAllowsStart(i uint32, nowMs int64) bool {
 		e := t.entries.At(i)
 		c := t.cursors.At(e.cursor)
 		unknownFrom := c.next
-		t.index.walk(&c.unseen, func(offset uint64, _ uint32) bool {
+		t.index.Walk(&c.unseen, func(offset uint64, _ uint32) bool {
 			unknownFrom = min(unknownFrom, offset)
 			return false
 		})
@@ -133,10 +133,10 @@ func (t *Table) auditSuspects(slot uint32) bool {
 	total, ok := uint32(0), true
 	for _, ci := range t.queues[slot] {
 		c, n := t.cursors.At(ci), uint32(0)
-		t.index.walk(&c.entries, func(offset uint64, i uint32) bool {
+		t.index.Walk(&c.entries, func(offset uint64, i uint32) bool {
 			if e := t.entries.At(i); e.state == requeued && e.ready && e.suspect() {
 				n++
-				ok = ok && t.index.get(suspectTree(ci), &c.suspects, offset) == i
+				ok = ok && t.index.Get(suspectTree(ci), &c.suspects, offset) == i
 			}
 			return true
 		})

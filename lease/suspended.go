@@ -59,7 +59,7 @@ func (t *Table) eachKept(slot uint32, starts []codec.NewStart, visit func(q int,
 	for q, start := range starts {
 		children := awaited[start.Queue]
 		slices.Sort(children)
-		t.index.walk(&t.cursors.At(t.queues[slot][start.Queue]).entries, func(offset uint64, i uint32) bool {
+		t.index.Walk(&t.cursors.At(t.queues[slot][start.Queue]).entries, func(offset uint64, i uint32) bool {
 			e := t.entries.At(i)
 			_, isAwaited := slices.BinarySearch(children, offset)
 			if (e.state == requeued || e.state == leased) && !e.cancelled() && (isAwaited || t.hasWaited(e)) {
@@ -137,7 +137,7 @@ func (t *Table) restoreJob(slot uint32, j *keptJob, stampMs int64) {
 	if e.state == leased {
 		e.state, e.ending, e.atMs, e.sinceMs = requeued, endedSuspended, stampMs, stampMs
 	}
-	t.index.set(ci, &c.entries, e.offset, i)
+	t.index.Set(ci, &c.entries, e.offset, i)
 	if e.offset < c.next {
 		c.keptByReset++
 	} else {
@@ -206,7 +206,7 @@ func (t *Table) auditSuspended() error {
 		inSub := uint64(0)
 		for _, ci := range t.queues[slot] {
 			c, n := t.cursors.At(ci), uint32(0)
-			t.index.walk(&c.entries, func(_ uint64, i uint32) bool {
+			t.index.Walk(&c.entries, func(_ uint64, i uint32) bool {
 				if t.entries.At(i).suspended() {
 					n++
 				}

@@ -38,6 +38,7 @@ import (
 	"sort"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/container/radix"
 	"github.com/leasemq/leasemq/internal/container/slab"
 	"github.com/leasemq/leasemq/internal/container/timingwheel"
 )
@@ -69,19 +70,19 @@ type sub struct {
 type cursor struct {
 	start   uint64
 	next    uint64 // first offset that the cursor has not passed
-	entries tree
+	entries radix.Tree
 	sub     uint32 // slot of the subscription, or 0 if the cursor was dropped and is waiting to be freed
 	queue   uint16
 	ready   list
 	// unseen indexes the ready messages that keep their place in the queue. Like ready, it is derived.
-	unseen  tree
+	unseen  radix.Tree
 	nUnseen uint32
 	nAside  uint32 // requeued messages that are set aside (aside.go); derived
 	// dead indexes the dead letters. It is derived.
-	dead  tree
+	dead  radix.Tree
 	nDead uint32
 	// suspects indexes the ready suspects. It is derived.
-	suspects  tree
+	suspects  radix.Tree
 	nSuspects uint32
 	// keys is an index into Table.cursorKeys, or 0 if the cursor tracks no keys.
 	keys uint32
@@ -114,7 +115,7 @@ type Table struct {
 	subs         *slab.Slab[sub]
 	cursors      *slab.Slab[cursor]
 	entries      *slab.Slab[entry]
-	index        radix
+	index        radix.Index
 	epochs       []epochSpan
 	nextSub      uint32
 	popMarks     *slab.Slab[popMark]
@@ -208,7 +209,7 @@ func New() *Table {
 		cursors:     slab.New[cursor](),
 		entries:     slab.New[entry](),
 		popMarks:    slab.New[popMark](),
-		index:       newRadix(),
+		index:       radix.New(),
 		nextSub:     1,
 		tombstones:  newTombstoneSet(),
 		results:     newResultSet(),
@@ -361,7 +362,7 @@ func (t *Table) Position(slot uint32, queue uint16) Position {
 // if no handler has started the message and its holder asked for the release: should a crash lose the release record,
 // the holder repeats its request.
 func (t *Table) EachUnseen(slot uint32, queue uint16, visit func(offset uint64, first bool) bool) {
-	t.index.walk(&t.cursors.At(t.queues[slot][queue]).unseen, func(offset uint64, i uint32) bool {
+	t.index.Walk(&t.cursors.At(t.queues[slot][queue]).unseen, func(offset uint64, i uint32) bool {
 		e := t.entries.At(i)
 		return visit(offset, e.countedAttempts() == 0 && e.ordinal > 0)
 	})
@@ -383,7 +384,7 @@ func (t *Table) EachReady(slot uint32, queue uint16, visit func(offset uint64) b
 // Known reports whether a subscription has an entry for the message at an offset.
 func (t *Table) Known(slot uint32, queue uint16, offset uint64) bool {
 	i := t.queues[slot][queue]
-	return t.index.get(i, &t.cursors.At(i).entries, offset) != 0
+	return t.index.Get(i, &t.cursors.At(i).entries, offset) != 0
 }
 
 // Granted holds the facts about a lease that the answer to a POP reports.
@@ -424,7 +425,7 @@ func (t *Table) lookup(slot uint32, queue uint16, offset uint64) (uint32, *entry
 		return 0, nil
 	}
 	c := t.queues[slot][queue]
-	i := t.index.get(c, &t.cursors.At(c).entries, offset)
+	i := t.index.Get(c, &t.cursors.At(c).entries, offset)
 	if i == 0 {
 		return 0, nil
 	}
@@ -549,7 +550,7 @@ func (t *Table) makeReady(i uint32) {
 			return
 		}
 	} else if e.inPlace() {
-		t.index.set(unseenTree(e.cursor), &c.unseen, e.offset, i)
+		t.index.Set(unseenTree(e.cursor), &c.unseen, e.offset, i)
 		c.nUnseen++
 	} else {
 		t.pushEntry(&c.ready, i)

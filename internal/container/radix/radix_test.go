@@ -1,56 +1,24 @@
-package lease
+package radix
 
 import (
-	"fmt"
 	"maps"
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/leasemq/leasemq/internal/testing/testsize"
 )
 
-// countNodes counts the nodes of a tree, and checks each node's count of used slots.
-func countNodes(x *radix, t *tree) (int, error) {
-	if (t.root == 0) != (t.height == 0) {
-		return 0, fmt.Errorf("root %d, height %d", t.root, t.height)
-	}
-	if t.height == 0 {
-		return 0, nil
-	}
-	total := 0
-	var count func(at, level uint32) error
-	count = func(at, level uint32) error {
-		total++
-		n, used := x.nodes.At(at), uint32(0)
-		for _, child := range n.slot {
-			if child == 0 {
-				continue
-			}
-			used++
-			if level > 0 {
-				if err := count(child, level-1); err != nil {
-					return err
-				}
-			}
-		}
-		if used != n.used || used == 0 {
-			return fmt.Errorf("a node of level %d counts %d, has %d", level, n.used, used)
-		}
-		return nil
-	}
-	err := count(t.root, t.height-1)
-	return total, err
-}
-
-// forest is a radix with several trees, together with their expected contents.
+// forest is an Index with several trees, together with their expected contents.
 type forest struct {
 	t     testing.TB
-	x     radix
-	trees []tree
+	x     Index
+	trees []Tree
 	model []map[uint64]uint32
 }
 
 func newForest(t testing.TB, trees int) *forest {
-	f := &forest{t: t, x: newRadix(), trees: make([]tree, trees)}
+	f := &forest{t: t, x: New(), trees: make([]Tree, trees)}
 	for range trees {
 		f.model = append(f.model, map[uint64]uint32{})
 	}
@@ -58,18 +26,18 @@ func newForest(t testing.TB, trees int) *forest {
 }
 
 func (f *forest) set(i int, offset uint64, entry uint32) {
-	f.x.set(uint32(i), &f.trees[i], offset, entry)
+	f.x.Set(uint32(i), &f.trees[i], offset, entry)
 	f.model[i][offset] = entry
 }
 
 func (f *forest) remove(i int, offset uint64) {
-	f.x.remove(uint32(i), &f.trees[i], offset)
+	f.x.Remove(uint32(i), &f.trees[i], offset)
 	delete(f.model[i], offset)
 }
 
 func (f *forest) get(i int, offset uint64) {
 	f.t.Helper()
-	if got, want := f.x.get(uint32(i), &f.trees[i], offset), f.model[i][offset]; got != want {
+	if got, want := f.x.Get(uint32(i), &f.trees[i], offset), f.model[i][offset]; got != want {
 		f.t.Fatalf("tree %d has %d at %d, not %d", i, got, offset, want)
 	}
 }
@@ -79,13 +47,13 @@ func (f *forest) check() {
 	f.t.Helper()
 	nodes := 0
 	for i := range f.trees {
-		n, err := countNodes(&f.x, &f.trees[i])
+		n, err := f.x.CountNodes(&f.trees[i])
 		if err != nil {
 			f.t.Fatalf("tree %d: %v", i, err)
 		}
 		nodes += n
 		var offsets []uint64
-		f.x.walk(&f.trees[i], func(offset uint64, entry uint32) bool {
+		f.x.Walk(&f.trees[i], func(offset uint64, entry uint32) bool {
 			if f.model[i][offset] != entry {
 				f.t.Fatalf("tree %d has %d at %d, not %d", i, entry, offset, f.model[i][offset])
 			}
@@ -175,7 +143,7 @@ func (f *forest) takeLeaf(i int) {
 			delete(f.model[i], offset)
 		}
 	}
-	f.x.takeLeaf(&f.trees[i], func(entry uint32) { got = append(got, entry) })
+	f.x.TakeLeaf(&f.trees[i], func(entry uint32) { got = append(got, entry) })
 	if !slices.Equal(got, want) {
 		f.t.Fatalf("took %d, want %d", got, want)
 	}
@@ -209,7 +177,7 @@ func TestRadixDenseRun(t *testing.T) {
 			f.remove(0, begin)
 		}
 		f.check()
-		if f.x.nodes.Len() != 0 || f.trees[0] != (tree{}) {
+		if f.x.nodes.Len() != 0 || f.trees[0] != (Tree{}) {
 			t.Fatalf("%d nodes left, tree %+v", f.x.nodes.Len(), f.trees[0])
 		}
 	}
@@ -260,7 +228,7 @@ func TestRadixWalkStops(t *testing.T) {
 		f.set(0, offset, 1)
 	}
 	var seen []uint64
-	f.x.walk(&f.trees[0], func(offset uint64, _ uint32) bool {
+	f.x.Walk(&f.trees[0], func(offset uint64, _ uint32) bool {
 		seen = append(seen, offset)
 		return offset != 5000
 	})
@@ -283,38 +251,44 @@ func TestRadixRefusesTwoAtOneOffset(t *testing.T) {
 
 func BenchmarkRadixDense(b *testing.B) {
 	b.Run("set+remove", func(b *testing.B) {
-		x, t := newRadix(), tree{}
+		x, t := New(), Tree{}
 		at := uint64(1 << 30)
 		for b.Loop() {
-			x.set(1, &t, at, 1)
+			x.Set(1, &t, at, 1)
 			if at >= 1<<30+10_000 {
-				x.remove(1, &t, at-10_000)
+				x.Remove(1, &t, at-10_000)
 			}
 			at++
 		}
 	})
 	b.Run("get", func(b *testing.B) {
-		x, t := newRadix(), tree{}
+		x, t := New(), Tree{}
 		for i := range uint64(1 << 16) {
-			x.set(1, &t, 1<<30+i, 1)
+			x.Set(1, &t, 1<<30+i, 1)
 		}
 		sum, i := uint32(0), uint64(0)
 		for b.Loop() {
-			sum += x.get(1, &t, 1<<30+i&(1<<16-1))
+			sum += x.Get(1, &t, 1<<30+i&(1<<16-1))
 			i++
 		}
 		_ = sum
 	})
 	b.Run("get at random", func(b *testing.B) {
-		x, t := newRadix(), tree{}
+		x, t := New(), Tree{}
 		for i := range uint64(1 << 16) {
-			x.set(1, &t, 1<<30+i, 1)
+			x.Set(1, &t, 1<<30+i, 1)
 		}
 		sum, i := uint32(0), uint64(0)
 		for b.Loop() {
-			sum += x.get(1, &t, 1<<30+(i*40503)&(1<<16-1))
+			sum += x.Get(1, &t, 1<<30+(i*40503)&(1<<16-1))
 			i++
 		}
 		_ = sum
 	})
+}
+
+func newRand(t testing.TB) *rand.Rand {
+	seed := testsize.Seed()
+	t.Logf("seed %d", seed)
+	return rand.New(rand.NewPCG(seed, 1))
 }

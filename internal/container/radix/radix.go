@@ -1,14 +1,19 @@
-package lease
+// Package radix maps queue offsets to numbers, with little memory for dense and for sparse offsets.
+package radix
 
-import "github.com/leasemq/leasemq/internal/container/slab"
+import (
+	"fmt"
 
-// radix is a set of radix trees that map queue offsets to nonzero values, usually entry indexes. All trees take their
+	"github.com/leasemq/leasemq/internal/container/slab"
+)
+
+// Index is a set of radix trees that map queue offsets to nonzero values, usually entry indexes. All trees take their
 // 64-way nodes from one slab.
 //
 // A dense range of offsets costs 4.2 bytes per offset, and an isolated offset costs one node per level. Nothing is ever
 // rehashed, so no insertion stalls. A tree of height h covers the offsets below 64^h. A slot value of 0 means empty at
 // every level.
-type radix struct {
+type Index struct {
 	nodes *slab.Slab[node]
 	// These fields cache the leaf that was used last, because callers tend to visit consecutive offsets. lastLeaf is 0
 	// if the cache is empty.
@@ -22,10 +27,10 @@ type node struct {
 	used uint32
 }
 
-// tree is the root of one radix tree. The zero value is an empty tree. The methods of radix also take an id, which must
-// be unique to the tree because it keys the leaf cache. The id is the cursor's index, plus a flag bit for each of the
-// cursor's additional trees.
-type tree struct {
+// Tree is the root of one radix tree. The zero value is an empty tree. The methods of Index also take an id, which must
+// be unique to the tree because it keys the leaf cache. For example, the id is a cursor's index, plus a flag bit for
+// each of the cursor's additional trees.
+type Tree struct {
 	root   uint32
 	height uint32
 }
@@ -36,15 +41,28 @@ const (
 	maxHeight = 11 // 11 levels of 6 bits cover all 64-bit offsets
 )
 
-func newRadix() radix { return radix{nodes: slab.New[node]()} }
+// IsEmpty reports whether t has no values.
+func (t *Tree) IsEmpty() bool { return t.height == 0 }
+
+// New returns an index without trees.
+func New() Index { return Index{nodes: slab.New[node]()} }
+
+// Freeze returns a copy for reading, which later changes do not affect. It is valid until Thaw.
+func (x *Index) Freeze() Index { return Index{nodes: x.nodes.Freeze()} }
+
+// Thaw releases the copy that Freeze returned.
+func (x *Index) Thaw() { x.nodes.Thaw() }
+
+// Nodes returns the number of nodes of all trees.
+func (x *Index) Nodes() int { return x.nodes.Len() }
 
 // covers reports whether a tree of the given height can hold offset, that is, whether offset < 64^height.
 func covers(height uint32, offset uint64) bool {
 	return height == maxHeight || offset>>(fanBits*height) == 0
 }
 
-// get returns the value at offset, or 0 if there is none.
-func (x *radix) get(id uint32, t *tree, offset uint64) uint32 {
+// Get returns the value at offset, or 0 if there is none.
+func (x *Index) Get(id uint32, t *Tree, offset uint64) uint32 {
 	key := offset >> fanBits
 	if x.lastLeaf != 0 && x.lastTree == id && x.lastKey == key {
 		return x.nodes.At(x.lastLeaf).slot[offset&fanMask]
@@ -62,8 +80,8 @@ func (x *radix) get(id uint32, t *tree, offset uint64) uint32 {
 	return x.nodes.At(n).slot[offset&fanMask]
 }
 
-// set stores the nonzero value entry at offset. It panics if the offset already has a value.
-func (x *radix) set(id uint32, t *tree, offset uint64, entry uint32) {
+// Set stores the nonzero value entry at offset. It panics if the offset already has a value.
+func (x *Index) Set(id uint32, t *Tree, offset uint64, entry uint32) {
 	key := offset >> fanBits
 	leaf := x.lastLeaf
 	if leaf == 0 || x.lastTree != id || x.lastKey != key {
@@ -72,20 +90,20 @@ func (x *radix) set(id uint32, t *tree, offset uint64, entry uint32) {
 	}
 	n := x.nodes.Mut(leaf)
 	if n.slot[offset&fanMask] != 0 {
-		panic("lease: two entries at one offset")
+		panic("radix: two values at one offset")
 	}
 	n.slot[offset&fanMask] = entry
 	n.used++
 }
 
-// replace overwrites the value at offset, which must have one.
-func (x *radix) replace(id uint32, t *tree, offset uint64, entry uint32) {
-	x.get(id, t, offset) // loads the offset's leaf into the cache
+// Replace overwrites the value at offset, which must have one.
+func (x *Index) Replace(id uint32, t *Tree, offset uint64, entry uint32) {
+	x.Get(id, t, offset) // loads the offset's leaf into the cache
 	x.nodes.Mut(x.lastLeaf).slot[offset&fanMask] = entry
 }
 
 // grow creates any missing nodes on the path to the leaf for offset, and returns that leaf.
-func (x *radix) grow(t *tree, offset uint64) uint32 {
+func (x *Index) grow(t *Tree, offset uint64) uint32 {
 	if t.height == 0 { // start at the required height, so that no empty node is left on the path to offset 0
 		for t.height = 1; !covers(t.height, offset); {
 			t.height++
@@ -114,8 +132,8 @@ func (x *radix) grow(t *tree, offset uint64) uint32 {
 	return at
 }
 
-// remove deletes the value at offset, which must have one, and frees the nodes that become empty.
-func (x *radix) remove(id uint32, t *tree, offset uint64) {
+// Remove deletes the value at offset, which must have one, and frees the nodes that become empty.
+func (x *Index) Remove(id uint32, t *Tree, offset uint64) {
 	if x.lastLeaf != 0 && x.lastTree == id && x.lastKey == offset>>fanBits {
 		if n := x.nodes.Mut(x.lastLeaf); n.used > 1 {
 			n.slot[offset&fanMask] = 0
@@ -143,14 +161,14 @@ func (x *radix) remove(id uint32, t *tree, offset uint64) {
 		}
 		x.nodes.Free(path[level])
 	}
-	*t = tree{}
+	*t = Tree{}
 }
 
-// walk calls visit for each value of t in offset order, until visit returns false.
-func (x *radix) walk(t *tree, visit func(offset uint64, entry uint32) bool) { x.walkFrom(t, 0, visit) }
+// Walk calls visit for each value of t in offset order, until visit returns false.
+func (x *Index) Walk(t *Tree, visit func(offset uint64, entry uint32) bool) { x.WalkFrom(t, 0, visit) }
 
-// walkFrom is like walk, but skips the offsets below from.
-func (x *radix) walkFrom(t *tree, from uint64, visit func(offset uint64, entry uint32) bool) {
+// WalkFrom is like Walk, but skips the offsets below from.
+func (x *Index) WalkFrom(t *Tree, from uint64, visit func(offset uint64, entry uint32) bool) {
 	if t.height > 0 {
 		x.walkNode(t.root, t.height-1, 0, from, visit)
 	}
@@ -158,7 +176,7 @@ func (x *radix) walkFrom(t *tree, from uint64, visit func(offset uint64, entry u
 
 // walkNode walks the subtree of node at, whose lowest offset is base. It returns false if visit stopped the walk. The
 // recursion is at most maxHeight deep.
-func (x *radix) walkNode(at, level uint32, base, from uint64, visit func(uint64, uint32) bool) bool {
+func (x *Index) walkNode(at, level uint32, base, from uint64, visit func(uint64, uint32) bool) bool {
 	n := x.nodes.At(at)
 	for i, child := range n.slot {
 		offset := base | uint64(i)<<(fanBits*level)
@@ -176,9 +194,9 @@ func (x *radix) walkNode(at, level uint32, base, from uint64, visit func(uint64,
 	return true
 }
 
-// takeLeaf removes the leaf with the lowest offsets, and calls visit for each of its at most 64 values. t must not be
+// TakeLeaf removes the leaf with the lowest offsets, and calls visit for each of its at most 64 values. t must not be
 // empty.
-func (x *radix) takeLeaf(t *tree, visit func(entry uint32)) {
+func (x *Index) TakeLeaf(t *Tree, visit func(entry uint32)) {
 	var path, taken [maxHeight]uint32
 	at := t.root
 	for level := t.height - 1; level > 0; level-- {
@@ -205,5 +223,38 @@ func (x *radix) takeLeaf(t *tree, visit func(entry uint32)) {
 		}
 		x.nodes.Free(path[level])
 	}
-	*t = tree{}
+	*t = Tree{}
+}
+
+// CountNodes counts the nodes of a tree, and checks each node's count of used slots.
+func (x *Index) CountNodes(t *Tree) (int, error) {
+	if (t.root == 0) != (t.height == 0) {
+		return 0, fmt.Errorf("root %d, height %d", t.root, t.height)
+	}
+	if t.height == 0 {
+		return 0, nil
+	}
+	total := 0
+	var count func(at, level uint32) error
+	count = func(at, level uint32) error {
+		total++
+		n, used := x.nodes.At(at), uint32(0)
+		for _, child := range n.slot {
+			if child == 0 {
+				continue
+			}
+			used++
+			if level > 0 {
+				if err := count(child, level-1); err != nil {
+					return err
+				}
+			}
+		}
+		if used != n.used || used == 0 {
+			return fmt.Errorf("a node of level %d counts %d, has %d", level, n.used, used)
+		}
+		return nil
+	}
+	err := count(t.root, t.height-1)
+	return total, err
 }
