@@ -320,7 +320,7 @@ func TestFairGroupStaysWithinTheLimitOnBlockedMessages(t *testing.T) {
 			f := newFairRig(t, protocol.GroupRules{}, func(o *Options) { o.Limits.Parked = limit })
 			f.sendOf(backlog, keyOf)
 			done := len(f.c.work(f.session, 3))
-			if n := f.e.node.State.Leases.Parked(); n == 0 || n > limit/2 {
+			if n := f.e.node.State.Leases.Keys.Parked(); n == 0 || n > limit/2 {
 				t.Errorf("%d messages are in lines, with a limit of %d", n, limit)
 			}
 			f.c.ok(protocol.OpCreateGroup, 0, &protocol.GroupRequest{Name: "o", Rules: protocol.GroupRules{Ordered: true}}, nil)
@@ -364,7 +364,7 @@ func TestLookAheadIsBounded(t *testing.T) {
 	if p := f.c.popped(f.c.wait(fair)); len(p.Rows) != 1 {
 		t.Errorf("the pop of the fair group got %d messages", len(p.Rows))
 	}
-	if n := f.e.node.State.Leases.Parked(); n == 0 || n >= backlog-1 {
+	if n := f.e.node.State.Leases.Keys.Parked(); n == 0 || n >= backlog-1 {
 		t.Errorf("the pops were answered when %d of %d messages were in lines", n, backlog)
 	}
 }

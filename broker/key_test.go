@@ -397,7 +397,7 @@ func TestLimitsOfKeysGoWithTheirGroup(t *testing.T) {
 	r.again(func(what string) {
 		sec := r.e.enter()
 		defer sec.Unlock()
-		if n := sec.State.Leases.KeyLimits(); n != 0 {
+		if n := sec.State.Leases.Keys.KeyLimits(); n != 0 {
 			t.Errorf("%s: %d limits of a group that was deleted", what, n)
 		}
 	})

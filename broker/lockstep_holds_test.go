@@ -80,7 +80,7 @@ func (d *lockstep) compareBlocked() {
 	if d.m.limits.blocked == modelNoLimit {
 		return
 	}
-	blocked := d.e.node.State.Leases.Parked()
+	blocked := d.e.node.State.Leases.Keys.Parked()
 	if blocked > d.m.limits.blocked {
 		d.fail("%d messages are blocked, and the limit is %d", blocked, d.m.limits.blocked)
 	}

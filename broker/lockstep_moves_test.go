@@ -79,7 +79,7 @@ func (d *lockstep) blockedOffsets(sub *modelSub) []map[uint64]bool {
 	list := make([]map[uint64]bool, len(sub.starts))
 	for q := range list {
 		list[q] = map[uint64]bool{}
-		sec.State.Leases.EachForKey(slot, uint16(q), func(offset uint64) bool {
+		sec.State.Leases.Keys.EachForKey(slot, uint16(q), func(offset uint64) bool {
 			list[q][offset] = true
 			return true
 		})

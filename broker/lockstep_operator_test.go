@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/internal/state/keytable"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -69,13 +69,13 @@ func (d *lockstep) stepFence(x *client) {
 func (d *lockstep) compareKeyHolds() {
 	var got, want []string
 	for id := range d.m.sessions {
-		for _, h := range d.e.node.State.Leases.KeyHoldsOf(id) {
+		for _, h := range d.e.node.State.Leases.Keys.KeyHoldsOf(id) {
 			got = append(got, fmt.Sprint(id, h.Token, modelPlace{h.Queue, h.Offset}, h.Key, h.UntilMs))
 		}
 	}
 	for _, g := range d.m.groups {
 		for _, h := range g.keys.stopping {
-			want = append(want, fmt.Sprint(h.session, h.token, h.at, cmp.Or(codec.TagHash(h.key), lease.NoKey), h.untilMs))
+			want = append(want, fmt.Sprint(h.session, h.token, h.at, cmp.Or(codec.TagHash(h.key), keytable.NoKey), h.untilMs))
 			d.coverage["keys held for handlers that are stopping"]++
 		}
 	}

@@ -171,7 +171,7 @@ func (d *lockstep) compareSub(group, topic string, sub *modelSub) {
 			}
 			return true
 		})
-		table.EachForKey(at.Slot, uint16(q), func(offset uint64) bool {
+		table.Keys.EachForKey(at.Slot, uint16(q), func(offset uint64) bool {
 			ready[offset] = true
 			return true
 		})

@@ -87,18 +87,14 @@ func (s *asideSet) ensureLine(name asideName) *asideLine {
 // That is so while another message of an ordered key is set aside.
 func (t *Table) isBlockedWithoutLease(i uint32) bool {
 	l := t.keyQueueOf(i)
-	if l == 0 {
-		return false
-	}
-	room, leased, _ := t.leaseRoomOfKey(t.keyQueues.At(l).key)
-	return room == 0 && leased == 0
+	return l != 0 && t.Keys.IsBlockedWithoutLease(l)
 }
 
 // makeUnready undoes makeReady.
 func (t *Table) makeUnready(i uint32) {
 	t.leaveReady(t.cursors.Mut(t.entries.At(i).cursor), i)
 	if l := t.keyQueueOf(i); l != 0 {
-		t.refreshKey(t.keyQueues.At(l).key)
+		t.Keys.Refresh(l)
 	}
 }
 
@@ -183,7 +179,7 @@ func (t *Table) OfferAside(slot uint32, o Offer, plan func()) {
 		}
 	}
 	for _, i := range slices.Backward(ready) { // their keys have just opened, and would otherwise come after all others
-		t.goFirst(t.keyQueueOf(i))
+		t.Keys.GoFirst(t.keyQueueOf(i))
 	}
 	t.OnReady = onReady
 	plan()
@@ -217,7 +213,7 @@ func (t *Table) offerLines(ready []uint32, turns *linked.List, o *Offer) []uint3
 			i := at.Value.(uint32)
 			t.makeReady(i) // first, because a message that is not ready leaves an ordered key no room
 			if l := t.keyQueueOf(i); l != 0 {
-				if room, _ := t.roomOfKey(t.keyQueues.At(l).key, o.NowMs); room <= uint32(n) {
+				if t.Keys.Room(l, o.NowMs) <= uint32(n) {
 					o.OnBusy()
 					numBusy++
 					t.makeUnready(i)

@@ -285,9 +285,9 @@ func (t *Table) auditCursor(ci uint32, held map[uint32]uint32) (n int, err error
 		return n, fmt.Errorf("found %d messages that are set aside, but the counter is %d", asideN, c.nAside)
 	}
 	if c.keys != 0 {
-		keys := t.cursorKeys.At(c.keys)
-		if unfinishedBelow += uint64(keys.nBlocked); keyReadyN != keys.nReady {
-			return n, fmt.Errorf("found %d ready messages with a key, but the counter is %d", keyReadyN, keys.nReady)
+		keys := t.Keys.TotalsOf(c.keys)
+		if unfinishedBelow += uint64(keys.Blocked); keyReadyN != keys.Returned {
+			return n, fmt.Errorf("found %d ready messages with a key, but the counter is %d", keyReadyN, keys.Returned)
 		}
 	}
 	if c.next-c.start+c.keptByReset != c.finished+c.skipped+c.unreadable+c.dropped+unfinishedBelow {

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state/keytable"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -14,7 +15,7 @@ func TestAKeyWhoseJobEndsDuringAListWaitsForItsNextJob(t *testing.T) {
 	table.OnViolation = func(what string) { t.Fatal(what) }
 	table.StartEpoch(1, 0)
 	table.Subscribe(&codec.Subscribe{Sub: 1, Group: group, Topic: 1, Starts: []uint64{0}})
-	table.SetKeyRules(group, KeyRules{Ordered: true, KeyLimit: Unlimited}, 0)
+	table.SetKeyRules(group, keytable.Rules{Ordered: true, PerKey: keytable.Unlimited}, 0)
 	table.GrantByKey(&codec.GrantByKey{
 		Grant: codec.Grant{
 			Sub: 1, Number: 1, DeadlineMs: 30_000,
@@ -23,7 +24,7 @@ func TestAKeyWhoseJobEndsDuringAListWaitsForItsNextJob(t *testing.T) {
 		Keys: []uint64{hash, hash, hash},
 	}, 1, 0, 1)
 
-	key, _ := table.BlockedKeyOf(group, hash)
+	key, _ := table.Keys.BlockedKeyOf(group, hash)
 	table.Settle(&codec.Settle{Sub: 1, Runs: []codec.SettleRun{{Count: 1, Token: 1<<32 | 1}}}, 0)
 	table.EachBlockingJob(group, 1, 100, func(job BlockingJob) { t.Errorf("%+v blocks the key", job) })
 	if key.Cause != protocol.BlockedByReady || key.Next.Offset != 1 {

@@ -1,6 +1,9 @@
 package lease
 
-import "github.com/leasemq/leasemq/codec"
+import (
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state/keytable"
+)
 
 // In an ordered group, a retrying message blocks its key until its back-off ends. If that is after its start deadline,
 // the key would wait for a message that never runs again. The table does not know deadlines, so it reports such
@@ -27,9 +30,8 @@ func (t *Table) isBlocker(i uint32) bool {
 	if l == 0 {
 		return false
 	}
-	key := t.keys.rows.At(t.keyQueues.At(l).key)
-	g := t.keyedGroups[key.group]
-	return g != nil && g.Ordered && key.hash != NoKey
+	group, hash := t.Keys.KeyOf(l)
+	return t.Keys.IsOrdered(group) && hash != keytable.NoKey
 }
 
 // reportBlocker calls OnBlocker if entry i is a blocker.
@@ -44,7 +46,7 @@ func (t *Table) reportBlocker(i uint32) {
 // ReportBlockers calls OnBlocker for the existing blockers. It examines at most limit entries, beginning at the index
 // from, and returns the index at which to continue, or 0 after the last entry.
 func (t *Table) ReportBlockers(from uint32, limit int) (next uint32) {
-	if t.keyMembers.rows.Len() == 0 {
+	if t.Keys.Members() == 0 {
 		return 0
 	}
 	for i := max(from, 1); i < t.entries.End(); i++ {

@@ -1,6 +1,9 @@
 package lease
 
-import "github.com/leasemq/leasemq/codec"
+import (
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state/keytable"
+)
 
 // A dead letter is a message that a subscription no longer delivers, because it has reached a limit on attempts or its
 // holder has rejected it. The record that ends the lease also makes the message a dead letter, so a crash cannot leave
@@ -33,7 +36,7 @@ func (t *Table) leaveDead(c *cursor, i uint32) {
 	e := t.entries.Mut(i)
 	e.published = false
 	if l := t.keyQueueOf(i); l != 0 {
-		t.keyQueues.Mut(l).dead--
+		t.Keys.Count(l, keytable.Dead, -1)
 	}
 	t.index.Remove(deadTree(e.cursor), &c.dead, e.offset)
 	c.nDead--

@@ -1,9 +1,6 @@
 package lease
 
-import (
-	"maps"
-	"slices"
-)
+import "slices"
 
 // A dropped subscription disappears at once from records, answers, metrics and snapshots. It may have millions of
 // entries, so their memory is freed in small steps afterwards: by Advance, and by each grant or ack record. Until then,
@@ -42,7 +39,7 @@ func (t *Table) dropSub(slot uint32) {
 	for _, ci := range t.queues[slot] {
 		c := t.cursors.Mut(ci)
 		if c.sub = 0; c.keys != 0 {
-			t.detachCursorKeys(c.keys)
+			t.Keys.DropCursor(c.keys)
 		}
 	}
 	if len(t.queues[slot]) > 0 {
@@ -116,7 +113,9 @@ func (t *Table) freeGarbage(limit int) (more bool) {
 		case !c.suspects.IsEmpty():
 			t.index.TakeLeaf(&c.suspects, func(uint32) {})
 		case c.keys != 0:
-			t.freeCursorKeys(ci, c)
+			if t.Keys.FreeCursor(c.keys) {
+				c.keys = 0
+			}
 		default:
 			t.cursors.Free(ci)
 			t.garbage.cursors--
@@ -144,39 +143,9 @@ func (t *Table) freeEntry(i uint32) {
 	t.wheel.Cancel(i)
 	t.forgetNote(i)
 	if e := t.entries.At(i); t.cursors.At(e.cursor).keys != 0 {
-		if m := t.keyMembers.find(e.cursor, e.offset); m != 0 {
-			t.keyMembers.remove(m) // freeCursorKeys frees the keyQueue later
-		}
+		t.Keys.Forget(t.cursors.At(e.cursor).keys, e.offset)
 	}
 	t.entries.Free(i)
-}
-
-// detachCursorKeys removes the blocked messages of a dropped cursor from the total. It also schedules a recheck of all
-// keys, because the cursor's keys may now be able to start messages in other queues.
-func (t *Table) detachCursorKeys(keys uint32) {
-	x := t.cursorKeys.At(keys)
-	if t.blocked -= int(x.nBlocked); x.firstQueue != 0 {
-		t.recheckAllKeys()
-	}
-}
-
-// freeCursorKeys frees one piece of the key state of a dropped cursor: a leaf of up to 64 blocked messages, one
-// keyQueue, or finally the cursorKeys itself. Freeing a keyQueue refreshes the other keyQueues of its key.
-func (t *Table) freeCursorKeys(ci uint32, c *cursor) {
-	switch x := t.cursorKeys.Mut(c.keys); {
-	case !x.blocked.IsEmpty():
-		t.index.TakeLeaf(&x.blocked, func(uint32) {})
-	case !x.links.IsEmpty():
-		t.index.TakeLeaf(&x.links, func(uint32) {})
-	case x.firstQueue != 0:
-		l := t.keyQueues.Mut(x.firstQueue)
-		l.leased, l.requeued, l.dead, l.blocked = 0, 0, 0, 0
-		t.tidyKeyQueue(x.firstQueue)
-	default:
-		maps.DeleteFunc(t.farLinks, func(at messagePlace, _ uint64) bool { return at.cursor == ci })
-		t.cursorKeys.Free(c.keys)
-		c.keys = 0
-	}
 }
 
 // leasesOf returns the list of leases of the session in the slot holder, after removing the leases of dropped cursors

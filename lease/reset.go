@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state/keytable"
 )
 
 // A reset moves a subscription to new offsets on some of its queues. Each of those queues gets a new cursor, and the
@@ -129,11 +130,8 @@ func (t *Table) replaceCursor(slot uint32, q codec.NewStart, dropDead bool) {
 	t.queues[slot][q.Queue] = to
 	old := t.cursors.Mut(from)
 	t.cursors.Mut(to).knownFrom = old.knownAfterReset(q.Next)
-	if t.keyedGroups[t.subs.At(slot).group] != nil {
+	if t.Keys.HasKeyRules(t.subs.At(slot).group) {
 		t.ensureCursorKeys(to)
-	}
-	if old.keys != 0 {
-		t.detachCursorKeys(old.keys)
 	}
 	var dead []uint32
 	t.index.Walk(&old.dead, func(_ uint64, i uint32) bool {
@@ -157,6 +155,9 @@ func (t *Table) replaceCursor(slot uint32, q codec.NewStart, dropDead bool) {
 	t.leased -= int(old.leased)
 	t.garbage.unfinished += int(old.leased) + int(old.requeued)
 	old.sub = 0
+	if old.keys != 0 {
+		t.Keys.DropCursor(old.keys)
+	}
 }
 
 // moveDead moves the dead letter i between two cursors of the same queue. It keeps its place in the subscription's list
@@ -165,8 +166,8 @@ func (t *Table) moveDead(from, to, i uint32) {
 	old, c, e := t.cursors.Mut(from), t.cursors.Mut(to), t.entries.Mut(i)
 	var key uint64 // hash of the key that the dead letter blocks, if any
 	if l := t.keyQueueOf(i); l != 0 {
-		key = t.keys.rows.At(t.keyQueues.At(l).key).hash
-		t.keyQueues.Mut(l).dead--
+		_, key = t.Keys.KeyOf(l)
+		t.Keys.Count(l, keytable.Dead, -1)
 		t.leaveKey(i)
 	}
 	if e.hasNote {
@@ -267,8 +268,8 @@ type messageCounts struct {
 func (t *Table) countFrom(c *cursor, offset uint64) (from, before messageCounts) {
 	all := messageCounts{uint64(c.leased), uint64(c.requeued), uint64(c.nDead), uint64(c.ahead)}
 	if c.keys != 0 {
-		all.unleased += uint64(t.cursorKeys.At(c.keys).nBlocked)
-		t.index.WalkFrom(&t.cursorKeys.At(c.keys).blocked, offset, func(uint64, uint32) bool {
+		all.unleased += uint64(t.Keys.TotalsOf(c.keys).Blocked)
+		t.Keys.EachBlocked(c.keys, offset, func(uint64, uint32) bool {
 			from.unleased++
 			return true
 		})
@@ -303,7 +304,7 @@ func (t *Table) countFrom(c *cursor, offset uint64) (from, before messageCounts)
 func (t *Table) filterRun(g *grantBatch, ci uint32, run *codec.GrantRun) {
 	for offset := run.Offset; offset < run.Offset+uint64(run.Count); offset++ {
 		c := t.cursors.Mut(ci)
-		if t.dropBlocked(ci, offset) {
+		if t.Keys.DropBlocked(t.cursors.At(ci).keys, offset) {
 			c.skipped++
 			continue
 		}

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state/keytable"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -180,7 +181,7 @@ func TestBecomingOrderedLeavesTheEntriesOfADroppedCursorAlone(t *testing.T) {
 	table.joinKey(first, 7)
 	table.Renew(sub.Topic, []uint64{2})
 	before := *table.entries.At(first)
-	table.SetKeyRules(sub.Group, KeyRules{Ordered: true, KeyLimit: Unlimited}, 0)
+	table.SetKeyRules(sub.Group, keytable.Rules{Ordered: true, PerKey: keytable.Unlimited}, 0)
 	if after := *table.entries.At(first); after != before {
 		t.Errorf("the entry has changed from %+v to %+v", before, after)
 	}

@@ -4,7 +4,7 @@ package lease
 // range [from, end), until visit returns false.
 func (t *Table) UnsettledBetween(slot uint32, queue uint16, from, end uint64, visit func(offset uint64) bool) {
 	c := t.cursors.At(t.queues[slot][queue])
-	blocked, any := t.nextBlocked(c, from)
+	blocked, any := t.Keys.NextBlocked(c.keys, from)
 	if c.leased+c.requeued+c.nDead == 0 && !any {
 		return
 	}
@@ -13,7 +13,7 @@ func (t *Table) UnsettledBetween(slot uint32, queue uint16, from, end uint64, vi
 			if !visit(blocked) {
 				return false
 			}
-			blocked, any = t.nextBlocked(c, blocked+1)
+			blocked, any = t.Keys.NextBlocked(c.keys, blocked+1)
 		}
 		return true
 	}
@@ -97,7 +97,7 @@ func (t *Table) dropAt(g *grantBatch, ci uint32, c *cursor, offset uint64) {
 // tombstone, so that a later ack is not answered with OK.
 func (t *Table) drop(ci uint32, offset uint64, stampMs int64) {
 	c := t.cursors.Mut(ci)
-	if t.dropBlocked(ci, offset) { // a blocked message has no receipt, so it needs no tombstone
+	if t.Keys.DropBlocked(c.keys, offset) { // a blocked message has no receipt, so it needs no tombstone
 		c.forgetEndingsBelow(offset + 1)
 		t.noteDropped(c, offset, offset+1)
 		c.dropped++

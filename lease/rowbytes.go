@@ -17,11 +17,6 @@ var (
 	retriedRowBytes   = codec.RowBytes(&codec.RetriedRow{})
 	sumsRowBytes      = codec.RowBytes(&codec.CheckpointSumsRow{})
 	pastBytes         = codec.RowBytes(&codec.PastAttemptsRow{Messages: make([]codec.PastAttempts, 1)}) - listRowBytes
-	keysRowBytes      = codec.RowBytes(&codec.KeysRow{})
-	keyedBytes        = codec.RowBytes(&codec.KeysRow{Messages: make([]codec.KeyedMessage, 1)}) - keysRowBytes
-	keyLimitBytes     = codec.RowBytes(&codec.KeyRate{})
-	keyHoldBytes      = codec.RowBytes(&codec.KeyHolds{Holds: make([]codec.KeyHold, 1)})
-	keyStartBytes     = codec.RowBytes(&codec.KeyStartRow{})
 	endingBytes       = codec.RowBytes(&codec.EndingsRow{Marks: make([]codec.EndingMark, 1)}) - listRowBytes
 	tombstoneRowBytes = codec.RowBytes(&codec.SettledRow{Messages: make([]codec.SettledMessage, 1)}) - listRowBytes
 )
@@ -37,8 +32,5 @@ func (t *Table) RowBytes() int64 {
 		int64(t.subs.Len())*(listRowBytes+codec.RowBlockBytes) +
 		int64(t.notes.rows.Len())*(noteBytes+retriedRowBytes+sumsRowBytes) + int64(t.cursors.Len())*(notesRowBytes+codec.RowBlockBytes) +
 		int64(t.past.rows.Len())*(pastBytes+1) + min(int64(t.past.rows.Len()), 1)*(listRowBytes+codec.RowBlockBytes) +
-		int64(t.popMarks.Len())*popMarkRowBytes + int64(t.holds.rows.Len())*keyHoldBytes +
-		int64(t.cursorKeys.Len())*(keysRowBytes+codec.RowBlockBytes) +
-		int64(t.keyMembers.rows.Len()+t.blocked)*keyedBytes +
-		int64(t.keyLimits)*keyLimitBytes + t.keyLimitBytes + int64(t.keys.rows.Len())*keyStartBytes
+		int64(t.popMarks.Len())*popMarkRowBytes + t.Keys.RowBytes()
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/container/radix"
 	"github.com/leasemq/leasemq/internal/container/slab"
+	"github.com/leasemq/leasemq/internal/state/keytable"
 )
 
 // View is a frozen copy of a Table, from which another goroutine can write a snapshot without the journal lock.
@@ -23,7 +24,7 @@ type View struct {
 	index        radix.Index
 	epochs       []epochSpan
 	firstPopMark []uint32
-	keysView
+	keys         *keytable.View
 	// NextSub is the id of the next subscription.
 	NextSub uint32
 }
@@ -36,7 +37,7 @@ func (t *Table) Freeze() *View {
 		tombstones: t.tombstones.rows.Freeze(), notes: t.notes.rows.Freeze(), past: t.past.rows.Freeze(),
 		index: t.index.Freeze(), NextSub: t.nextSub,
 		results: t.results.rows.Freeze(),
-		epochs:  slices.Clone(t.epochs), firstPopMark: slices.Clone(t.firstPopMark), keysView: t.freezeKeys(),
+		epochs:  slices.Clone(t.epochs), firstPopMark: slices.Clone(t.firstPopMark), keys: t.Keys.Freeze(),
 	}
 }
 
@@ -50,7 +51,7 @@ func (t *Table) Thaw() {
 	t.results.rows.Thaw()
 	t.notes.rows.Thaw()
 	t.past.rows.Thaw()
-	t.thawKeys()
+	t.Keys.Thaw()
 	t.index.Thaw()
 }
 
@@ -141,9 +142,7 @@ func (w *rowWriter) subscription(s *sub, cursors []uint32) {
 		// again when the snapshot is loaded, as they do in a replay.
 		w.ready(c.ready.head)
 		if c.keys != 0 {
-			for l := w.v.cursorKeys.At(c.keys).firstQueue; l != 0; l = w.v.keyQueues.At(l).next {
-				w.ready(w.v.keyQueues.At(l).ready.head)
-			}
+			w.v.keys.EachReadyList(c.keys, func(first uint32, _ uint64) { w.ready(first) })
 		}
 		w.flushUnseen()
 		w.flushShortened()

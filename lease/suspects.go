@@ -37,7 +37,7 @@ func (t *Table) addSuspect(i uint32) {
 		c.nSuspects++
 		t.subs.Mut(c.sub).nSuspects++
 		if l := t.keyQueueOf(i); l != 0 {
-			t.keyQueues.Mut(l).blockedFirst = false // otherwise blocked messages could use up the key's limit
+			t.Keys.PreferReady(l) // otherwise blocked messages could use up the key's limit
 		}
 	}
 }
@@ -99,10 +99,8 @@ func (t *Table) keyAllowsStart(i uint32, nowMs int64) bool {
 	if l == 0 {
 		return true
 	}
-	k := t.keyQueues.At(l).key
-	room, _ := t.roomOfKey(k, nowMs)
-	allowed := room > 0
-	if g := t.keyedGroups[t.keys.rows.At(k).group]; allowed && g != nil && g.Ordered {
+	allowed := t.Keys.Room(l, nowMs) > 0
+	if group, _ := t.Keys.KeyOf(l); allowed && t.Keys.IsOrdered(group) {
 		// The cursor may still find earlier messages of the key, and a retried dead letter may turn out to be one.
 		e := t.entries.At(i)
 		c := t.cursors.At(e.cursor)
@@ -111,13 +109,7 @@ func (t *Table) keyAllowsStart(i uint32, nowMs int64) bool {
 			unknownFrom = min(unknownFrom, offset)
 			return false
 		})
-		if e.offset >= unknownFrom {
-			return false
-		}
-		t.EachOfKey(OpenKey{keyQueue: l}, false, func(first uint64, _ bool) bool {
-			allowed = first == e.offset
-			return false
-		})
+		return e.offset < unknownFrom && t.Keys.IsNext(l, e.offset)
 	}
 	return allowed
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state/keytable"
 )
 
 // A suspended job is a requeued message that waits for one of its steps. The table does not know the steps. The job
@@ -121,7 +122,7 @@ func (t *Table) jobsToKeep(slot uint32, starts []codec.NewStart, unseen [][]uint
 			j.note = *t.notes.rows.At(t.notes.find(j.entry.cursor, j.entry.offset))
 		}
 		if l := t.keyQueueOf(i); l != 0 {
-			j.key = t.keys.rows.At(t.keyQueues.At(l).key).hash
+			_, j.key = t.Keys.KeyOf(l)
 		}
 		jobs = append(jobs, j)
 	})
@@ -190,10 +191,10 @@ func (t *Table) RestoreFailures(job codec.JobPlace, token uint64, failures uint8
 // OrderedKey returns the hash of the key that an unfinished message blocks in an ordered group, or 0.
 func (t *Table) OrderedKey(slot uint32, queue uint16, offset uint64) uint64 {
 	i, e := t.lookup(slot, queue, offset)
-	if g := t.keyedGroups[t.subs.At(slot).group]; e == nil || g == nil || !g.Ordered {
+	if e == nil || !t.Keys.IsOrdered(t.subs.At(slot).group) {
 		return 0
 	}
-	if h, ok := t.keyHoldFor(i); ok && h.Key != NoKey {
+	if h, ok := t.keyHoldFor(i); ok && h.Key != keytable.NoKey {
 		return h.Key
 	}
 	return 0

@@ -6,6 +6,8 @@
 // settled. A requeued message (exported as Waiting) is not leased and waits for its next delivery: it is retrying, or
 // ready. A blocked message (exported as Parked) waits for its key and has never been delivered.
 //
+// Package internal/state/keytable decides which keys may start a message, and holds the blocked messages.
+//
 // Only log records change the state of a Table, through the methods in apply.go and related files. The same code runs
 // during normal operation and during recovery. The Check methods (check.go) read the table to decide what a record
 // should contain. These invariants hold:
@@ -41,6 +43,7 @@ import (
 	"github.com/leasemq/leasemq/internal/container/radix"
 	"github.com/leasemq/leasemq/internal/container/slab"
 	"github.com/leasemq/leasemq/internal/container/timingwheel"
+	"github.com/leasemq/leasemq/internal/state/keytable"
 )
 
 // sub is a subscription: one group reading one topic. The group's first pop of the topic creates it.
@@ -84,7 +87,7 @@ type cursor struct {
 	// suspects indexes the ready suspects. It is derived.
 	suspects  radix.Tree
 	nSuspects uint32
-	// keys is an index into Table.cursorKeys, or 0 if the cursor tracks no keys.
+	// keys is the cursor's index in Table.Keys, or 0 if the cursor tracks no keys.
 	keys uint32
 
 	leased     uint32
@@ -125,28 +128,9 @@ type Table struct {
 	notes        rowMap[note, *note]
 	past         rowMap[pastAttempts, *pastAttempts]
 
-	// The following fields implement ordering and limits by key (keys.go).
-	keyedGroups     map[uint32]*keyedGroup // by group id
-	keys            rowMap[activeKey, *activeKey]
-	cursorKeys      *slab.Slab[cursorKeys]
-	keyQueues       *slab.Slab[keyQueue]
-	keyMembers      rowMap[keyMember, *keyMember]
-	farLinks        map[messagePlace]uint64 // links between blocked messages that are far apart (parked.go)
-	maxLinkDistance uint64
-	blocked         int
-	// grantedMs is the lease clock at the latest GRANT_BY_KEY. After a restart, the clock is at least this value.
-	grantedMs        int64
-	keyLimits        int
-	keyLimitBytes    int64 // total length of the keys that have their own limit
-	idleKeys         idleKeys
-	numIdleKeys      map[uint32]int     // by group id; derived
-	lapsedKeys       []idleKey          // oldest first; derived
-	keyWheel         *timingwheel.Wheel // fires when the rate of a key allows its next start
-	recheckKeysBelow uint32             // Advance must still refresh the keys below this index
-	holds            keyHolds
-	loadedLeasesMs   map[uint32]int64    // by key: see noteLoadedLease; derived
-	rankHeads        map[uint32][]uint32 // by cursor: the first open keyQueue of each rank above 0 (fair.go); derived
-	turns            uint32              // how often a keyQueue has opened or had its turn; derived
+	// Keys holds the order, the limits and the rates of keys and groups. Rules change through SetKeyRules and
+	// ApplyKeyLimit, and only this package reports messages to it (keys.go).
+	Keys *keytable.Table
 
 	// The remaining fields are derived.
 	wheel           *timingwheel.Wheel
@@ -204,30 +188,25 @@ type Table struct {
 
 // New returns an empty table whose clock is at zero.
 func New() *Table {
-	return &Table{
-		subs:        slab.New[sub](),
-		cursors:     slab.New[cursor](),
-		entries:     slab.New[entry](),
-		popMarks:    slab.New[popMark](),
-		index:       radix.New(),
-		nextSub:     1,
-		tombstones:  newTombstoneSet(),
-		results:     newResultSet(),
-		notes:       newRowMap[note](),
-		past:        newRowMap[pastAttempts](),
-		numIdleKeys: map[uint32]int{},
-		keyedGroups: map[uint32]*keyedGroup{}, keys: newRowMap[activeKey](), cursorKeys: slab.New[cursorKeys](),
-		keyQueues:  slab.New[keyQueue](),
-		keyMembers: newRowMap[keyMember](), farLinks: map[messagePlace]uint64{}, maxLinkDistance: maxLinkDistance,
-		keyWheel:  timingwheel.New(0),
-		holds:     newKeyHolds(),
-		rankHeads: map[uint32][]uint32{},
-		wheel:     timingwheel.New(0),
-		byID:      map[uint32]uint32{},
-		byPair:    map[uint64]uint32{},
-		ofTopic:   map[uint32][]uint32{},
-		ofGroup:   map[uint32][]uint32{},
+	t := &Table{
+		subs:       slab.New[sub](),
+		cursors:    slab.New[cursor](),
+		entries:    slab.New[entry](),
+		popMarks:   slab.New[popMark](),
+		index:      radix.New(),
+		nextSub:    1,
+		tombstones: newTombstoneSet(),
+		results:    newResultSet(),
+		notes:      newRowMap[note](),
+		past:       newRowMap[pastAttempts](),
+		wheel:      timingwheel.New(0),
+		byID:       map[uint32]uint32{},
+		byPair:     map[uint64]uint32{},
+		ofTopic:    map[uint32][]uint32{},
+		ofGroup:    map[uint32][]uint32{},
 	}
+	t.Keys = keytable.New(keyOwner{t}, entryLinks{t.entries})
+	return t
 }
 
 func pair(group, topic uint32) uint64 { return uint64(group)<<32 | uint64(topic) }
@@ -330,7 +309,7 @@ type Position struct {
 	HeldKeys uint32 // keys that have messages to deliver but may not start one
 	OpenKeys uint32 // keys that have messages to deliver and may start at least one
 	// KeysReady is how many of Parked and Returned are ready at least. That is one message of each open key, or all of
-	// their messages if the group is fair or has no key rules any more. ReadyOfKeys also counts the room of the keys.
+	// their messages if the group is fair or has no key rules any more. Keys.ReadyOfKeys also counts their room.
 	KeysReady uint32
 }
 
@@ -343,14 +322,9 @@ func (t *Table) Position(slot uint32, queue uint16) Position {
 		Ready: c.ready.count + c.nUnseen, Unseen: c.nUnseen, Aside: c.nAside, Dead: c.nDead, Kept: c.keptByReset,
 	}
 	if c.keys != 0 {
-		keys := t.cursorKeys.At(c.keys)
-		p.ByKey, p.Parked, p.Returned, p.HeldKeys = true, keys.nBlocked, keys.nReady, keys.nStopped
-		p.OpenKeys, p.KeysReady = keys.nOpen, keys.nOpen
-		if keys.nInOpen > keys.nOpen {
-			if g := t.keyedGroups[t.subs.At(slot).group]; g == nil || g.Fair {
-				p.KeysReady = keys.nInOpen
-			}
-		}
+		n := t.Keys.TotalsOf(c.keys)
+		p.ByKey, p.Parked, p.Returned = true, n.Blocked, n.Returned
+		p.HeldKeys, p.OpenKeys, p.KeysReady = n.HeldKeys, n.OpenKeys, n.Ready
 	}
 	return p
 }
@@ -482,17 +456,11 @@ func (t *Table) violate(format string, args ...any) {
 	}
 }
 
-// NextTimer returns a lower bound of the lease-clock time at which Advance or DueKeyHolds has work. ok is false if no
-// timer is set.
+// NextTimer returns a lower bound of the lease-clock time at which Advance or Keys.DueKeyHolds has work. ok is false if
+// no timer is set.
 func (t *Table) NextTimer() (atMs int64, ok bool) {
 	atMs, ok = t.wheel.Next()
-	if t.recheckKeysBelow > 1 {
-		return t.wheel.Now(), true
-	}
-	if holdMs, any := t.holds.wheel.Next(); any && (!ok || holdMs < atMs) {
-		atMs, ok = holdMs, true
-	}
-	if keyMs, any := t.keyWheel.Next(); any && (!ok || keyMs < atMs) {
+	if keyMs, any := t.Keys.NextTimer(); any && (!ok || keyMs < atMs) {
 		return keyMs, true
 	}
 	return atMs, ok
@@ -527,7 +495,7 @@ func (t *Table) Advance(nowMs int64, limit int, proposals []codec.ReleaseEntry) 
 			t.wheel.Schedule(i, nowMs+1)
 		}
 	})
-	more = t.advanceKeys(nowMs, limit) || more
+	more = t.Keys.Advance(nowMs, limit) || more
 	more = t.freeDroppedResults(limit) || more
 	return proposals, t.freeGarbage(limit) || more
 }
@@ -543,10 +511,9 @@ func (t *Table) makeReady(i uint32) {
 	t.addSuspect(i)
 	c := t.cursors.Mut(e.cursor)
 	if l := t.keyQueueOf(i); l != 0 {
-		t.pushKeyReady(l, i)
-		t.refreshKey(t.keyQueues.At(l).key)
-		// A keyQueue that was already open may have only blocked messages that a limit on unsettled messages holds back.
-		if !t.keyQueues.At(l).open {
+		t.Keys.AddReady(l, i)
+		// A key queue that was already open may have only blocked messages that a limit on unsettled messages holds back.
+		if !t.Keys.IsOpen(l) {
 			return
 		}
 	} else if e.inPlace() {

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state/keytable"
 )
 
 // benchTable returns a table with one subscription and one queue.
@@ -57,4 +58,28 @@ func BenchmarkCheckAck(b *testing.B) {
 			b.Fatal(v)
 		}
 	}
+}
+
+// BenchmarkGrantAckByKey32 blocks, grants and acks 32 messages of different keys per operation, in a fair group.
+func BenchmarkGrantAckByKey32(b *testing.B) {
+	const batch = 32
+	t := benchTable(b)
+	t.SetKeyRules(1, keytable.Rules{Fair: true, PerKey: keytable.Limit{Running: 2}}, 0)
+	grant := codec.GrantByKey{Grant: codec.Grant{Sub: 1, DeadlineMs: 30_000, Runs: make([]codec.GrantRun, 1)}}
+	for key := range uint64(batch) {
+		grant.Keys = append(grant.Keys, key+1)
+	}
+	settle := codec.Settle{Sub: 1, Runs: make([]codec.SettleRun, 1)}
+	b.ReportAllocs()
+	for offset := uint64(0); b.Loop(); offset += batch {
+		grant.Runs[0] = codec.GrantRun{Kind: codec.RunParked, Count: batch, Offset: offset}
+		grant.Number++
+		t.GrantByKey(&grant, 1, 0, 1)
+		grant.Runs[0].Kind = codec.RunUnparked
+		grant.Number++
+		t.GrantByKey(&grant, 1, 0, 1)
+		settle.Runs[0] = codec.SettleRun{Count: batch, Offset: offset, Token: 1<<32 | uint64(grant.Number)}
+		t.Settle(&settle, 0)
+	}
+	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/batch, "ns/message")
 }

@@ -42,7 +42,7 @@ func (st *State) ownSite() sites.Facts {
 		return sites.FromRecord(st.site)
 	}
 	keys := map[string]sites.Value{}
-	for _, x := range st.Leases.OwnLimits(st.Sessions.SitesGroup()) {
+	for _, x := range st.Leases.Keys.OwnLimits(st.Sessions.SitesGroup()) {
 		keys[x.Key] = sites.Value{High: x.Running, Low: x.Starts}
 	}
 	return sites.FromKeys(keys)

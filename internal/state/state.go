@@ -16,6 +16,7 @@
 package state
 
 import (
+	"cmp"
 	"fmt"
 	"sync/atomic"
 
@@ -25,6 +26,7 @@ import (
 	"github.com/leasemq/leasemq/internal/state/access"
 	"github.com/leasemq/leasemq/internal/state/assign"
 	"github.com/leasemq/leasemq/internal/state/dedup"
+	"github.com/leasemq/leasemq/internal/state/keytable"
 	"github.com/leasemq/leasemq/internal/state/steptable"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
@@ -197,9 +199,9 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 	case *codec.KeyRate:
 		st.applyKeyLimit(&r.KeyLimit, r.PeriodMs, h.LeaseMs)
 	case *codec.KeyHolds:
-		st.Leases.ApplyKeyHolds(r)
+		st.Leases.Keys.ApplyKeyHolds(r)
 	case *codec.KeyStartRow:
-		st.Leases.ApplyKeyStart(r)
+		st.Leases.Keys.ApplyKeyStart(r)
 	case *codec.LeaseKeys:
 		st.Leases.ApplyLeaseKeys(r, h.LeaseMs)
 	case *codec.Retain:
@@ -378,7 +380,7 @@ func (st *State) applyGroup(h *codec.Header, r *codec.Group) {
 	if st.Sessions.Group(r, h.WallMs, st.Leases.NewestToken()) && r.Op == codec.OpDelete {
 		st.Leases.Drop(r.ID, 0)
 		st.former.forget(r.ID, func(string) bool { return true })
-		st.Leases.DropKeyRules(r.ID)
+		st.Leases.Keys.DropRules(r.ID)
 		st.Leases.KeepResultsFor(r.ID, protocol.DefaultKeepResultsMs, h.LeaseMs)
 		st.Sources.drop(r.ID, 0)
 		st.TaskGroups.dropGroup(r.ID)
@@ -447,24 +449,20 @@ func (st *State) setKeyRules(group uint32, stampMs int64) {
 	if !ok {
 		return
 	}
-	limit := func(v uint32) uint32 {
-		if v == 0 {
-			return lease.NoLimit
-		}
-		return v
-	}
-	var rate lease.GroupRate
+	var rate keytable.Rate
 	if g.Rules.MaxRate != 0 {
-		rate = lease.GroupRate{Starts: g.Rules.MaxRate, PerMs: g.Rules.RatePerMs}
+		rate = keytable.Rate{Starts: g.Rules.MaxRate, PeriodMs: g.Rules.RatePerMs}
 	}
-	ofKeys := lease.KeyLimit{Running: limit(g.Rules.MaxPerKey), Starts: limit(g.Rules.MaxKeyRate)}
+	ofKeys := keytable.Limit{
+		Running: cmp.Or(g.Rules.MaxPerKey, keytable.NoLimit), Rate: keytable.KeyRate(g.Rules.MaxKeyRate, 0),
+	}
 	if g.Rules.MaxKeyRate != 0 && protocol.IsLongPeriod(g.Rules.KeyRatePerMs) {
-		ofKeys.PeriodMs = g.Rules.KeyRatePerMs
+		ofKeys.Rate.PeriodMs = g.Rules.KeyRatePerMs
 	}
-	st.Leases.SetKeyRules(group, lease.KeyRules{
+	st.Leases.SetKeyRules(group, keytable.Rules{
 		Rate: rate, Fair: g.Rules.Fair,
 		Ordered: g.Rules.Ordered, HoldDead: g.Rules.OnDead == protocol.OnDeadHold,
-		KeyLimit: ofKeys,
+		PerKey: ofKeys,
 	}, stampMs)
 }
 

@@ -96,7 +96,7 @@ func failLogBytes(b []byte) int {
 func (ls *leases) change(o *Request) {
 	tracebacks := o.changeRequest.Tracebacks
 	o.changeRequest.Tracebacks = nil // a request that is kept for reuse must not hold on to them
-	if session := o.changeRequest.Session; ls.State.Leases.HasKeyHolds(session) {
+	if session := o.changeRequest.Session; ls.State.Leases.Keys.HasKeyHolds(session) {
 		ls.endHolds(o, func(i int, r *lease.Receipt) bool { // a renewal shows that the handler is still running
 			x := &o.changeRequest.Entries[i]
 			return r.Session == session && (x.Cause != protocol.CauseRenew || x.InvisibleMs == 0)

@@ -64,7 +64,7 @@ func (ad *admin) checkKeepResults(ms uint64) error {
 // writeRules appends the record that creates a group or replaces its rules old. inForce is the set of rules that
 // requests have set explicitly.
 func (ad *admin) writeRules(op codec.Op, id uint32, name string, old, rules protocol.GroupRules, inForce protocol.RuleSet) {
-	hadKeyRules := ad.State.Leases.HasKeyRules(id)
+	hadKeyRules := ad.State.Leases.Keys.HasKeyRules(id)
 	ad.Tx.Append(heartbeat.GroupRecord(op, id, name, &rules, inForce))
 	ad.subs.awaitRules(id)
 	if !hadKeyRules || rules.Fair && !old.Fair { // a fair group also counts the leases of messages without a key
@@ -198,7 +198,7 @@ const maxKeyLimits = 100_000
 // setKeyLimit sets or deletes the limits of one key.
 func (ad *admin) setKeyLimit(o *request.Request, r *protocol.SetKeyLimitRequest) {
 	g, ok := ad.Group(o, r.Group)
-	own := ok && ad.State.Leases.HasOwnLimit(g.ID, r.Key)
+	own := ok && ad.State.Leases.Keys.HasOwnLimit(g.ID, r.Key)
 	switch {
 	case !ok, r.Delete && !own: // nothing to delete
 		return
@@ -207,7 +207,7 @@ func (ad *admin) setKeyLimit(o *request.Request, r *protocol.SetKeyLimitRequest)
 			"so it cannot limit keys: leasemq group pause stops all delivery")
 	case r.PeriodMs != 0 && o.Version < 2:
 		o.Refuse(protocol.Invalid, 0, "the period of a key's rate needs version 2 of the protocol")
-	case !own && ad.State.Leases.KeyLimits() >= maxKeyLimits:
+	case !own && ad.State.Leases.Keys.KeyLimits() >= maxKeyLimits:
 		o.Refuse(protocol.LimitExceeded, maxKeyLimits, fmt.Sprintf("%d keys have limits of their own", maxKeyLimits))
 	default:
 		o.Refused(ad.Tx.Admit(journal.Need{
@@ -224,7 +224,7 @@ func (ad *admin) setKeyLimit(o *request.Request, r *protocol.SetKeyLimitRequest)
 	if r.Delete {
 		rec.Op = codec.OpDelete
 	}
-	hadKeyRules := ad.State.Leases.HasKeyRules(g.ID)
+	hadKeyRules := ad.State.Leases.Keys.HasKeyRules(g.ID)
 	if r.PeriodMs != 0 {
 		ad.Tx.Append(&codec.KeyRate{PeriodMs: r.PeriodMs, KeyLimit: rec})
 	} else {
@@ -247,7 +247,7 @@ func (ad *admin) mayChangeMode(o *request.Request, g *heartbeat.Group, assigned 
 	if !assigned {
 		return true
 	}
-	if n := len(ad.State.Leases.OwnLimits(g.ID)); n > 0 {
+	if n := len(ad.State.Leases.Keys.OwnLimits(g.ID)); n > 0 {
 		o.Refuse(protocol.GroupModeConflict, uint64(n), fmt.Sprintf("keys of the group (%d) have limits of their own, "+
 			"which an assigned group does not support: leasemq group keys shows them, "+
 			"and leasemq group key --clear removes them", n))

@@ -7,7 +7,7 @@ import "github.com/leasemq/leasemq/broker/internal/holdup"
 
 // groupFacts returns the facts that can stop every pop of the subscription in a slot, which belongs to group.
 func (sb *subscriptions) groupFacts(slot, group uint32, nowMs int64) holdup.Group {
-	room, rated := sb.State.Leases.StartRoom(group, nowMs)
+	room, rated := sb.State.Leases.Keys.StartRoom(group, nowMs)
 	return holdup.Group{Paused: sb.bySlot[slot].paused, Draining: sb.drainUntilMs.Load() != 0, Rated: rated, RateRoom: room}
 }
 
@@ -30,7 +30,8 @@ func (ld *Leader) AddFacts(facts *holdup.Subscription, slot uint32, nowMs int64)
 func (pl *planner) wakeEnded(nowMs int64) {
 	pl.reviewReservations(nowMs)
 	pl.prefetches.EndRestrictions(nowMs, pl.waiting.Wake)
-	if pl.waiting.AnyParked(holdup.BlockedLimit) && pl.State.Leases.Parked() <= pl.Limits.Parked-max(1, pl.Limits.Parked/64) {
+	if pl.waiting.AnyParked(holdup.BlockedLimit) &&
+		pl.State.Leases.Keys.Parked() <= pl.Limits.Parked-max(1, pl.Limits.Parked/64) {
 		pl.waiting.End(holdup.BlockedLimit)
 	}
 	if pl.waiting.AnyParked(holdup.Unsettled) && pl.State.Leases.Unsettled() <= pl.resumeBelow {

@@ -51,7 +51,7 @@ func (pl *planner) sortBacklog(w *Pop, nowMs int64) (outcome waitlist.Outcome, m
 // have left of the limit on blocked messages, so that it cannot stall them.
 func (pl *planner) roomForSorting(group uint32) int {
 	table := pl.State.Leases
-	all := table.Parked() + keyQueueWeight*table.KeyQueues()
+	all := table.Keys.Parked() + keyQueueWeight*table.Keys.KeyQueues()
 	if pl.Limits.Parked/2-all >= maxGrantKeys { // there is room even if all of them are the group's
 		return maxGrantKeys
 	}

@@ -60,7 +60,7 @@ func (ls *leases) reclaim(o *Request, s *heartbeat.Session, ms uint32) {
 				rec.Runs = append(rec.Runs, codec.GrantRun{
 					Queue: r.Queue, Kind: codec.RunReclaimed, Count: 1, Offset: r.Offset,
 				})
-				if ls.State.Leases.HasKeyRules(s.Group) { // the next receipt may have the same key
+				if ls.State.Leases.Keys.HasKeyRules(s.Group) { // the next receipt may have the same key
 					ls.flushReclaim(&rec, s)
 					clear(pending)
 					ls.keys.NoteUnkeyed(r.Sub, r.Queue, r.Offset)

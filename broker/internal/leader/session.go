@@ -205,11 +205,11 @@ func (ss *sessions) countAcked(slot uint32, n uint64) { ss.bySlot[slot].acked +=
 // keyUseOf describes the key rules of a group for a connection with the given features.
 func (ss *sessions) keyUseOf(group uint32, features uint64) protocol.KeyUse {
 	switch {
-	case !ss.State.Leases.HasKeyRules(group):
+	case !ss.State.Leases.Keys.HasKeyRules(group):
 		return protocol.KeysUnused
-	case features&protocol.FeatureUnratedKeys == 0 || ss.State.Leases.HasRates(group):
+	case features&protocol.FeatureUnratedKeys == 0 || ss.State.Leases.Keys.HasRates(group):
 		return protocol.KeysUsed
-	case ss.State.Leases.IsFair(group):
+	case ss.State.Leases.Keys.IsFair(group):
 		// A fair group has to know which jobs are prefetched; see prefetch.go.
 		return protocol.KeysUsed
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/holdup"
 	"github.com/leasemq/leasemq/broker/internal/leader/waitlist"
 	"github.com/leasemq/leasemq/internal/state/assign"
-	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/internal/state/keytable"
 )
 
 // fullCheckEvery is the number of holds of the lock between two full checks.
@@ -56,7 +56,7 @@ func (ld *Leader) CheckWaitingPops() error {
 		searched := false // the result is the same for all pops of a subscription
 		for _, w := range ld.waiting.OfSubscription(uint32(slot)) {
 			hasRoom := int(ld.State.Leases.Held(w.sessSlot)) < ld.Limits.LeasesPerSession && !ld.State.Leases.RunsAlone(w.sessSlot)
-			starts, _ := ld.State.Leases.StartRoom(w.group, ld.Lease.Now())
+			starts, _ := ld.State.Leases.Keys.StartRoom(w.group, ld.Lease.Now())
 			switch {
 			case w.Place() == waitlist.ForOutput && !w.conn.Gone() && !w.conn.waiting.WillWake(w.sub):
 				return fmt.Errorf("a pop of session %d is set aside, and nothing will retry it", w.session)
@@ -129,8 +129,8 @@ func (ld *Leader) deliverable(w *Pop, q uint16) bool {
 	allowsNew := unsettled < min(ld.Limits.UnsettledQueue, ld.Limits.Unsettled-leases.Unsettled()) &&
 		!ld.waiting.IsParked(w.sub, holdup.Unsettled|holdup.Memory)
 	if !found && pos.ByKey {
-		leases.EachOpen(w.sub, q, nowMs, func(k lease.OpenKey) bool {
-			leases.EachOfKey(k, !allowsNew, func(offset uint64, _ bool) bool {
+		leases.Keys.EachOpen(w.sub, q, nowMs, func(k keytable.OpenKey) bool {
+			leases.Keys.EachOfKey(k, !allowsNew, func(offset uint64, _ bool) bool {
 				if offset < pos.Next { // an ordered job ahead of the cursor waits for it
 					look(offset)
 				}
@@ -149,7 +149,7 @@ func (ld *Leader) deliverable(w *Pop, q uint16) bool {
 			return false
 		}
 		if !ld.IsRemoved(entry) && leases.Accepts(w.sub, entry.TagHash) && !leases.Known(w.sub, q, offset) &&
-			leases.KeyRoom(w.sub, q, entry.OrderHash, nowMs) > 0 {
+			leases.Keys.KeyRoom(w.sub, q, entry.OrderHash, nowMs) > 0 {
 			return true
 		}
 	}

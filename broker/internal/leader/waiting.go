@@ -49,7 +49,7 @@ func (e waitlistEnv) MayHaveJobs(sub uint32, queue int) bool {
 }
 
 func (e waitlistEnv) RateTurns(sub uint32, nowMs int64) []uint32 {
-	return e.ld.State.Leases.RateTurns(e.ld.State.Leases.At(sub).Group, nowMs)
+	return e.ld.State.Leases.Keys.RateTurns(e.ld.State.Leases.At(sub).Group, nowMs)
 }
 
 func (e waitlistEnv) IsSilent(session uint32, sinceMs, nowMs int64) bool {

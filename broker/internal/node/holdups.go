@@ -18,7 +18,7 @@ func (rd *Reader) QueueLimits(sub *lease.Sub, rules *protocol.GroupRules) holdup
 		MaxInFlight:       int(rules.MaxInFlight),
 		UnsettledPerQueue: rd.Limits.UnsettledQueue,
 		UnsettledFree:     rd.Limits.Unsettled - rd.State.Leases.Unsettled(),
-		BlockedFree:       rd.Limits.Parked - rd.State.Leases.Parked(),
+		BlockedFree:       rd.Limits.Parked - rd.State.Leases.Keys.Parked(),
 		ShortOfMemory:     rd.HoldsForMemory(sub),
 		NoNewKeys:         rd.HoldsNewKeys(sub.Group),
 	}
@@ -38,9 +38,9 @@ func (rd *Reader) SubscriptionFacts(sub *lease.Sub, nowMs int64) holdup.Subscrip
 		Group:     holdup.Group{Paused: rd.PauseLeft(&g.Rules.GroupRules) > 0},
 		Limits:    rd.QueueLimits(sub, &g.Rules.GroupRules),
 		Assigned:  g.Rules.Assigned,
-		Keyed:     leases.HasKeyRules(sub.Group),
+		Keyed:     leases.Keys.HasKeyRules(sub.Group),
 		Consumers: int(g.Live),
-		AtRate:    leases.AtRate(sub.Group, nowMs),
+		AtRate:    leases.Keys.AtRate(sub.Group, nowMs),
 		Suspects:  int(leases.Suspects(sub.Slot)),
 	}
 }

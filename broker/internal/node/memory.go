@@ -97,10 +97,10 @@ func (rd *Reader) stateBytes() (sum int64) {
 		{leases.Notes(), 65},
 		{leases.Settled(), 2 * lease.SettledBytes}, // with its past attempts
 		{leases.Results(), 56},
-		{leases.Parked(), 9},
+		{leases.Keys.Parked(), 9},
 		{leases.Aside(), 100}, // only the leader has these, and they shrink when it restarts
-		{leases.KeyQueues(), keyQueueBytes},
-		{leases.IdleKeys(), idleKeyBytes},
+		{leases.Keys.KeyQueues(), keyQueueBytes},
+		{leases.Keys.IdleKeys(), idleKeyBytes},
 		{st.Topics.Copies(), copyBytes},
 		{st.Steps.Len() + st.Steps.NumJobs(), 75},
 		{st.Stored.Keys() + keptKeys, uniqueKeyBytes},
@@ -148,13 +148,13 @@ func (rd *Reader) lacksMemoryFor(sub *lease.Sub) bool {
 func (rd *Reader) HoldsNewKeys(group uint32) bool {
 	budget, leases := rd.node.stateBudgetBytes, rd.State.Leases
 	bytesOf := func(idle, keyQueues int) int64 { return int64(idle)*idleKeyBytes + int64(keyQueues)*keyQueueBytes }
-	all := bytesOf(leases.IdleKeys(), leases.KeyQueues())
-	if budget == 0 || all < budget/minShare || !leases.HasKeyRates(group) {
+	all := bytesOf(leases.Keys.IdleKeys(), leases.Keys.KeyQueues())
+	if budget == 0 || all < budget/minShare || !leases.Keys.HasKeyRates(group) {
 		return false
 	}
 	state := rd.stateBytes()
 	return exceedsShare(all, all, state, budget) && // this avoids reading the group's cursors
-		exceedsShare(bytesOf(leases.WaitingKeys(group)), all, state, budget)
+		exceedsShare(bytesOf(leases.Keys.WaitingKeys(group)), all, state, budget)
 }
 
 // exceedsShare compares the bytes of one subscription's retrying jobs, of all retrying jobs and of the whole state with the

@@ -72,12 +72,12 @@ func (qs *Queries) firstWaiting(sub lease.Sub, q uint16, pos *lease.Position, en
 	leases.EachUnseen(sub.Slot, q, func(offset uint64, _ bool) bool { add(offset); return false })
 	leases.EachAsideTag(sub.Slot, q, func(_, offset uint64) { add(offset) })
 	if pos.OpenKeys > 0 {
-		if offset, ok := leases.FirstOfOpen(sub.Slot, q); ok {
+		if offset, ok := leases.Keys.FirstOfOpen(sub.Slot, q); ok {
 			add(offset)
 		}
 	}
-	if pos.OpenKeys > 0 && leases.IsFair(sub.Group) { // its first key is the least busy one
-		if offset, ok := leases.OldestOfOpen(sub.Slot, q); ok {
+	if pos.OpenKeys > 0 && leases.Keys.IsFair(sub.Group) { // its first key is the least busy one
+		if offset, ok := leases.Keys.OldestOfOpen(sub.Slot, q); ok {
 			add(offset)
 		}
 	}
@@ -184,7 +184,7 @@ func (p *backlogPage) addSub(subSlot uint32) {
 		pos := qs.State.Leases.Position(subSlot, uint16(q))
 		// The answer is sent when the log is stable up to here, and all of these messages are visible by then.
 		end := qs.endFor(subSlot, queueSlot, &pos)
-		jobs := node.QueueFacts(&pos, end, qs.State.Leases.ReadyOfKeys(subSlot, uint16(q), &keysLeft))
+		jobs := node.QueueFacts(&pos, end, qs.State.Leases.Keys.ReadyOfKeys(subSlot, uint16(q), &keysLeft))
 		p.queues = append(p.queues, jobs)
 		unread += uint64(jobs.Unread)
 		row.Ready += uint64(jobs.Ready)

@@ -8,6 +8,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state/keytable"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -19,7 +20,7 @@ type blockedPage struct {
 	r      *protocol.ListBlockedKeysRequest
 	group  uint32
 	reader *pageReader
-	keys   []lease.BlockedKey
+	keys   []keytable.BlockedKey
 	answer protocol.ListBlockedKeysAnswer
 }
 
@@ -63,19 +64,19 @@ func (p *blockedPage) collect() {
 	p.qs.scanInSlices(max(p.r.From, 1), func(from uint32) (next uint32) {
 		leases := p.qs.State.Leases
 		if p.r.Key != "" {
-			if key, ok := leases.BlockedKeyOf(p.group, codec.TagHash(p.r.Key)); ok {
+			if key, ok := leases.Keys.BlockedKeyOf(p.group, codec.TagHash(p.r.Key)); ok {
 				p.keys = append(p.keys, key)
 			}
 			return 0
 		}
 		numBefore := len(p.keys)
-		next = leases.EachBlockedKey(p.group, from, deadSlice, func(key lease.BlockedKey) bool {
+		next = leases.Keys.EachBlockedKey(p.group, from, deadSlice, func(key keytable.BlockedKey) bool {
 			p.keys = append(p.keys, key)
 			return p.r.Largest || len(p.keys) < size
 		})
 		if p.r.Largest {
 			p.answer.Total += uint32(len(p.keys) - numBefore)
-			slices.SortStableFunc(p.keys, func(a, b lease.BlockedKey) int { return cmp.Compare(b.Blocked, a.Blocked) })
+			slices.SortStableFunc(p.keys, func(a, b keytable.BlockedKey) int { return cmp.Compare(b.Blocked, a.Blocked) })
 			p.keys = p.keys[:min(len(p.keys), size)]
 		} else if len(p.keys) == size {
 			p.answer.Next, next = next, 0
@@ -107,7 +108,7 @@ func (p *blockedPage) findBlockingJobs() map[uint64]lease.BlockingJob {
 }
 
 // addRow reads the name of a key and the job that blocks it from the log. It takes the lock.
-func (p *blockedPage) addRow(key lease.BlockedKey, blocking lease.BlockingJob) {
+func (p *blockedPage) addRow(key keytable.BlockedKey, blocking lease.BlockingJob) {
 	row := protocol.BlockedKey{Blocked: key.Blocked, Leased: key.Leased, Cause: cmp.Or(blocking.Cause, key.Cause)}
 	if row.Cause == protocol.BlockedByReady {
 		blocking.KeyJob = key.Next
@@ -137,7 +138,7 @@ func (p *blockedPage) addRow(key lease.BlockedKey, blocking lease.BlockingJob) {
 }
 
 // locate returns the row by which a job can be read. ok is false if its subscription is gone. It takes the lock.
-func (p *blockedPage) locate(job lease.KeyJob) (x openRow, ok bool) {
+func (p *blockedPage) locate(job keytable.KeyJob) (x openRow, ok bool) {
 	qs := p.qs
 	qs.Lock()
 	defer qs.Unlock()

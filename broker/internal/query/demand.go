@@ -9,6 +9,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/heartbeat"
 	"github.com/leasemq/leasemq/internal/state/demand"
+	"github.com/leasemq/leasemq/internal/state/keytable"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -89,7 +90,7 @@ func (qs *Queries) demandOf(g *heartbeat.Group) uint64 {
 	case g.Rules.Assigned: // each queue has one handler
 		return max(laggingQueues, qs.demandToRebind(g))
 	}
-	if starts, limited := st.Leases.DueStarts(g.ID, nowMs, sum.Leased > 0); limited {
+	if starts, limited := st.Leases.Keys.DueStarts(g.ID, nowMs, sum.Leased > 0); limited {
 		sum.Due = min(sum.Due, starts)
 	}
 	return max(sum.Handlers(), qs.demandToRebind(g))
@@ -110,19 +111,19 @@ type startCount struct {
 	group uint32
 	nowMs int64
 
-	keysLeft, skipsLeft      int                        // how many more keys it may read, and delivered jobs it may skip
-	entriesLeft              uint64                     // how many more index entries it may read
-	unsortedLeft, queuesLeft uint64                     // the unsorted jobs that it has yet to count, and their queues
-	keyRooms                 map[uint64]lease.Startable // what is left to each key that it has met
-	queueRoom                lease.Startable            // what is left to the current queue
+	keysLeft, skipsLeft      int                           // keys it may still read, and delivered jobs it may skip
+	entriesLeft              uint64                        // how many more index entries it may read
+	unsortedLeft, queuesLeft uint64                        // the unsorted jobs that it has yet to count, and their queues
+	keyRooms                 map[uint64]keytable.Startable // what is left to each key that it has met
+	queueRoom                keytable.Startable            // what is left to the current queue
 
-	backlogs []lease.KeyBacklog // reused between queues
+	backlogs []keytable.KeyBacklog // reused between queues
 }
 
 // planSample counts the unsorted jobs of the queues that will share the index entries.
 func (c *startCount) planSample(subs []uint32, maxInFlight uint32) {
 	st := c.qs.State
-	if !st.Leases.LimitsKeys(c.group) {
+	if !st.Leases.Keys.LimitsKeys(c.group) {
 		return
 	}
 	c.entriesLeft = keysPerReport
@@ -142,47 +143,48 @@ func (c *startCount) unsortedIn(queueSlot uint32, pos *lease.Position) uint64 {
 }
 
 // ofQueue counts the jobs of a queue that has room for so many more leases.
-func (c *startCount) ofQueue(slot uint32, q uint16, queueSlot uint32, pos *lease.Position, room uint64) lease.Startable {
+func (c *startCount) ofQueue(slot uint32, q uint16, queueSlot uint32, pos *lease.Position,
+	room uint64) keytable.Startable {
 	unsorted := c.unsortedIn(queueSlot, pos)
-	if room == 0 || !c.qs.State.Leases.LimitsKeys(c.group) {
+	if room == 0 || !c.qs.State.Leases.Keys.LimitsKeys(c.group) {
 		n := min(unsorted+uint64(pos.Parked+pos.Returned), room)
-		return lease.Startable{Allowed: n, Due: n}
+		return keytable.Startable{Allowed: n, Due: n}
 	}
-	c.queueRoom = lease.Startable{Allowed: room, Due: room}
+	c.queueRoom = keytable.Startable{Allowed: room, Due: room}
 	a, b := c.ofKeyQueues(slot, q, pos), c.ofUnsorted(slot, q, queueSlot, pos, unsorted)
-	return lease.Startable{Allowed: min(a.Allowed+b.Allowed, room), Due: min(a.Due+b.Due, room)}
+	return keytable.Startable{Allowed: min(a.Allowed+b.Allowed, room), Due: min(a.Due+b.Due, room)}
 }
 
 // take adds to sum as many of n jobs of a key as there is room for. The key 0 has no limit.
-func (c *startCount) take(sum *lease.Startable, key, n uint64) {
+func (c *startCount) take(sum *keytable.Startable, key, n uint64) {
 	allowed, due := min(n, c.queueRoom.Allowed), min(n, c.queueRoom.Due)
 	if key != 0 && allowed+due > 0 {
 		room, met := c.keyRooms[key]
 		if !met {
-			room = c.qs.State.Leases.StartableOfKey(c.group, key, c.nowMs)
+			room = c.qs.State.Leases.Keys.StartableOfKey(c.group, key, c.nowMs)
 		}
 		if c.keyRooms == nil {
-			c.keyRooms = map[uint64]lease.Startable{}
+			c.keyRooms = map[uint64]keytable.Startable{}
 		}
 		allowed, due = min(allowed, room.Allowed), min(due, room.Due)
-		c.keyRooms[key] = lease.Startable{Allowed: room.Allowed - allowed, Due: room.Due - due}
+		c.keyRooms[key] = keytable.Startable{Allowed: room.Allowed - allowed, Due: room.Due - due}
 	}
 	c.queueRoom.Allowed, c.queueRoom.Due = c.queueRoom.Allowed-allowed, c.queueRoom.Due-due
 	sum.Allowed, sum.Due = sum.Allowed+allowed, sum.Due+due
 }
 
 // ofKeyQueues counts the jobs that wait for their keys. The keys beyond its sample are estimated.
-func (c *startCount) ofKeyQueues(slot uint32, q uint16, pos *lease.Position) (sum lease.Startable) {
-	c.backlogs = c.qs.State.Leases.AppendKeyBacklogs(c.backlogs[:0], slot, q, &c.keysLeft)
+func (c *startCount) ofKeyQueues(slot uint32, q uint16, pos *lease.Position) (sum keytable.Startable) {
+	c.backlogs = c.qs.State.Leases.Keys.AppendKeyBacklogs(c.backlogs[:0], slot, q, &c.keysLeft)
 	if uint64(pos.Parked+pos.Returned) > c.queueRoom.Allowed { // the order then decides which keys keep their room
-		slices.SortFunc(c.backlogs, func(a, b lease.KeyBacklog) int { return cmp.Compare(a.Key, b.Key) })
+		slices.SortFunc(c.backlogs, func(a, b keytable.KeyBacklog) int { return cmp.Compare(a.Key, b.Key) })
 	}
 	for _, b := range c.backlogs {
 		c.take(&sum, b.Key, b.Messages)
 	}
 	if read, all := uint64(len(c.backlogs)), uint64(pos.OpenKeys+pos.HeldKeys); read < all {
 		estimate := func(n uint64) uint64 { return max(n*all/max(read, 1), uint64(pos.OpenKeys)) }
-		return lease.Startable{Allowed: estimate(sum.Allowed), Due: estimate(sum.Due)}
+		return keytable.Startable{Allowed: estimate(sum.Allowed), Due: estimate(sum.Due)}
 	}
 	return sum
 }
@@ -192,13 +194,14 @@ func (c *startCount) ofKeyQueues(slot uint32, q uint16, pos *lease.Position) (su
 //
 // The jobs beyond the sample are estimated, as at least one. The estimate follows the second half of the sample, because
 // the first jobs of a key use up its room, and more jobs of the same keys add nothing.
-func (c *startCount) ofUnsorted(slot uint32, q uint16, queueSlot uint32, pos *lease.Position, n uint64) (sum lease.Startable) {
+func (c *startCount) ofUnsorted(slot uint32, q uint16, queueSlot uint32, pos *lease.Position,
+	n uint64) (sum keytable.Startable) {
 	size := c.sampleSize(n)
 	if size == 0 {
-		return lease.Startable{Allowed: n, Due: n}
+		return keytable.Startable{Allowed: n, Due: n}
 	}
 	leases, read := c.qs.State.Leases, uint64(0)
-	var firstHalf lease.Startable
+	var firstHalf keytable.Startable
 	take := func(offset uint64) {
 		entry, ok := c.qs.EntryOf(queueSlot, offset)
 		if !ok || !c.qs.IsValidEntry(entry) {
@@ -226,12 +229,12 @@ func (c *startCount) ofUnsorted(slot uint32, q uint16, queueSlot uint32, pos *le
 		if pos.Ahead == 0 || !leases.Known(slot, q, offset) {
 			take(offset)
 		} else if c.skipsLeft--; c.skipsLeft < 0 {
-			return lease.Startable{Allowed: sum.Allowed + n - read, Due: sum.Due + n - read}
+			return keytable.Startable{Allowed: sum.Allowed + n - read, Due: sum.Due + n - read}
 		}
 	}
 	if read < n {
 		estimate := func(all, first uint64) uint64 { return all + max((n-read)*(all-first)/(read-size/2), 1) }
-		return lease.Startable{Allowed: estimate(sum.Allowed, firstHalf.Allowed), Due: estimate(sum.Due, firstHalf.Due)}
+		return keytable.Startable{Allowed: estimate(sum.Allowed, firstHalf.Allowed), Due: estimate(sum.Due, firstHalf.Due)}
 	}
 	return sum
 }

@@ -193,7 +193,7 @@ func (qs *Queries) subscriptionBacklog(slot uint32, keysLeft *int) (f GroupFigur
 		pos := qs.State.Leases.Position(slot, uint16(q))
 		end := qs.endFor(slot, queueSlot, &pos)
 		fresh := end - pos.Next - uint64(pos.Ahead)
-		keysReady := qs.State.Leases.ReadyOfKeys(slot, uint16(q), keysLeft)
+		keysReady := qs.State.Leases.Keys.ReadyOfKeys(slot, uint16(q), keysLeft)
 		f.Ready += fresh + uint64(pos.Ready+pos.Aside) + keysReady
 		f.BackingOff -= uint64(pos.Ready + pos.Aside + pos.Returned)
 		f.ForKeys += uint64(pos.Parked+pos.Returned) - keysReady

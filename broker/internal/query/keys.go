@@ -10,7 +10,7 @@ import (
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/internal/state/access"
-	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/internal/state/keytable"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -23,7 +23,7 @@ const (
 
 // waitingKey is a key with blocked messages, and the location of one of them.
 type waitingKey struct {
-	lease.KeyInfo
+	keytable.KeyInfo
 	topic  uint32
 	entry  consumequeue.Entry // zero unless the index had it in memory
 	hidden bool               // the user may not see the topic
@@ -37,7 +37,7 @@ func (qs *Queries) listKeys(o *request.Request, r *protocol.NameRequest) {
 		return
 	}
 	names := map[uint64]string{}
-	for _, own := range qs.State.Leases.OwnLimits(g.ID) {
+	for _, own := range qs.State.Leases.Keys.OwnLimits(g.ID) {
 		names[codec.TagHash(own.Key)] = own.Key
 	}
 	if len(names) == 0 && !qs.hasWaitingKeys(g.ID) { // keysOf would scan the keys of all other groups
@@ -81,7 +81,7 @@ func (qs *Queries) keysOf(group uint32, names map[uint64]string, user *access.Us
 	var own, others []waitingKey
 	byWaiting := func(x, y waitingKey) int { return cmp.Compare(y.Waiting, x.Waiting) }
 	qs.scanInSlices(1, func(from uint32) (next uint32) {
-		next = qs.State.Leases.EachKey(group, from, keysSlice, func(k *lease.KeyInfo) {
+		next = qs.State.Leases.Keys.EachKey(group, from, keysSlice, func(k *keytable.KeyInfo) {
 			if _, named := names[k.Hash]; named {
 				own = append(own, waitingKey{KeyInfo: *k})
 			} else if k.Waiting > 0 {
@@ -104,12 +104,12 @@ func (qs *Queries) keysOf(group uint32, names map[uint64]string, user *access.Us
 	}
 	for hash := range names {
 		if !busy[hash] {
-			own = append(own, waitingKey{KeyInfo: lease.KeyInfo{Hash: hash}})
+			own = append(own, waitingKey{KeyInfo: keytable.KeyInfo{Hash: hash}})
 		}
 	}
 	qs.Lock()
 	for i := range own {
-		own[i].Limit = qs.State.Leases.LimitOf(group, own[i].Hash)
+		own[i].Limit = qs.State.Leases.Keys.LimitOf(group, own[i].Hash)
 	}
 	qs.Unlock()
 	list := append(own, others...)
@@ -121,7 +121,7 @@ func (qs *Queries) keysOf(group uint32, names map[uint64]string, user *access.Us
 		}
 		k := &list[i]
 		name, isOwn := names[k.Hash]
-		if !isOwn && k.Hash != lease.NoKey {
+		if !isOwn && k.Hash != keytable.NoKey {
 			if name, isOwn = qs.readKey(k), false; name == "" {
 				continue // the message is gone
 			}
@@ -130,9 +130,10 @@ func (qs *Queries) keysOf(group uint32, names map[uint64]string, user *access.Us
 			}
 		}
 		a.Rows = append(a.Rows, protocol.KeyRow{
-			Running: k.Running, Waiting: k.Waiting, Own: isOwn, MostAtOnce: k.Limit.Running, PerSecond: k.Limit.Starts, Key: name,
+			Running: k.Running, Waiting: k.Waiting, Own: isOwn, MostAtOnce: k.Limit.Running,
+			PerSecond: cmp.Or(k.Limit.Rate.Starts, keytable.NoLimit), Key: name,
 		})
-		a.PeriodsMs = append(a.PeriodsMs, cmp.Or(k.Limit.PeriodMs, protocol.DefaultRatePerMs))
+		a.PeriodsMs = append(a.PeriodsMs, cmp.Or(k.Limit.Rate.PeriodMs, protocol.DefaultRatePerMs))
 		bytes += 32 + len(name)
 	}
 	if !slices.ContainsFunc(a.PeriodsMs, protocol.IsLongPeriod) {

@@ -87,7 +87,7 @@ func (qs *Queries) stateStats() []protocol.Stat {
 	add("lease_changes_refused", s.StaleChanges.Load())
 	add("leases_expired", s.Expired.Load())
 	add("leases_expired_session_alive", s.ExpiredAlive.Load())
-	add("messages_for_keys", uint64(qs.State.Leases.Parked()))
+	add("messages_for_keys", uint64(qs.State.Leases.Keys.Parked()))
 	add("dead_letters", uint64(qs.State.Leases.Dead()))
 	add("dead_letters_made", s.Died.Load())
 	add("dead_letters_retried", s.DeadRetried.Load())

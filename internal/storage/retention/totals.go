@@ -72,7 +72,8 @@ func (s *survey) unfinishedBytes() (int64, error) {
 	r, c := s.r, &s.conditions
 	var count int
 	r.Hold(func(tx *journal.Tx) {
-		count = tx.State.Leases.Unsettled() + tx.State.Leases.Dead() + tx.State.Leases.Parked() + tx.State.Leases.Suspended()
+		leases := tx.State.Leases
+		count = leases.Unsettled() + leases.Dead() + leases.Keys.Parked() + leases.Suspended()
 	})
 	u := &r.unfinished
 	end, nowMs, began := r.log.Appended(), r.Journal.Lease.Now(), r.Clock.Mono()

@@ -208,7 +208,7 @@ func (lr *LateRetries) EndMissed(m codec.JobPlace, ended []codec.Attempt) (late 
 	need := tooLateNeed
 	need.Extra = true
 	// A dead letter that blocks its key must not do so before the key's earlier jobs have run.
-	if late && (l.Token != 0 || !lr.State.Leases.HoldsDead(lr.State.Leases.At(slot).Group)) {
+	if late && (l.Token != 0 || !lr.State.Leases.Keys.HoldsDead(lr.State.Leases.At(slot).Group)) {
 		b := lease.Blocker{Sub: m.Sub, HeldMessage: codec.HeldMessage{Queue: m.Queue, Offset: m.Offset, Token: l.Token}}
 		lr.TryWrite(need, func(*journal.Tx) { lr.makeDead(b) })
 	}

@@ -3,7 +3,7 @@
 //
 // A key is busy for as long as a handler may be running on it. When a holder ends its lease, or the lease expires, the
 // client has already stopped the handler. Every other end of a lease is a revocation and leaves a hold on the key
-// (lease/keyholds.go). The hold ends at the first of these events:
+// (internal/state/keytable/holds.go). The hold ends at the first of these events:
 //   - The holder answers: it acks or releases the message, although the broker refuses the request.
 //   - The lease would have expired. It can no longer be renewed.
 //   - The session ends. A fenced session keeps its holds until it would have timed out.
@@ -99,7 +99,7 @@ func (kh *Holds) holdKeys(list []Revocation, untilMs int64) {
 
 // BeginForFenced holds the keys of a session that is about to be fenced while its process may be running.
 func (kh *Holds) BeginForFenced(s *heartbeat.Session) {
-	if kh.State.Leases.HasKeyRules(s.Group) {
+	if kh.State.Leases.Keys.HasKeyRules(s.Group) {
 		kh.holdKeys(kh.LeasesOfSession(s), kh.timeoutOf(s))
 	}
 }
@@ -112,7 +112,7 @@ func (kh *Holds) timeoutOf(s *heartbeat.Session) int64 {
 
 // SessionEnding ends the holds of a session that is about to end, or limits them to its timeout if it is fenced.
 func (kh *Holds) SessionEnding(s *heartbeat.Session, cause codec.EndCause) {
-	holds := kh.State.Leases.KeyHoldsOf(s.ID)
+	holds := kh.State.Leases.Keys.KeyHoldsOf(s.ID)
 	if cause != codec.EndFenced {
 		kh.End(holds)
 		return
@@ -127,7 +127,7 @@ func (kh *Holds) SessionEnding(s *heartbeat.Session, cause codec.EndCause) {
 
 // Expire ends up to codec.MaxKeyHolds expired holds, and reports whether more are due.
 func (kh *Holds) Expire(nowMs int64) (more bool) {
-	due, more := kh.State.Leases.DueKeyHolds(nowMs, codec.MaxKeyHolds)
+	due, more := kh.State.Leases.Keys.DueKeyHolds(nowMs, codec.MaxKeyHolds)
 	kh.End(due)
 	return more
 }

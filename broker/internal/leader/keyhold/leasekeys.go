@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state/keytable"
 	"github.com/leasemq/leasemq/lease"
 )
 
@@ -32,7 +33,7 @@ func (kh *Holds) NoteUnkeyed(subID uint32, queue uint16, offset uint64) {
 		return
 	}
 	group := kh.State.Leases.At(slot).Group
-	if !kh.State.Leases.HasKeyRules(group) || !kh.State.Leases.LacksKey(slot, queue, offset) {
+	if !kh.State.Leases.Keys.HasKeyRules(group) || !kh.State.Leases.LacksKey(slot, queue, offset) {
 		return
 	}
 	if kh.unkeyed == nil {
@@ -44,7 +45,7 @@ func (kh *Holds) NoteUnkeyed(subID uint32, queue uint16, offset uint64) {
 // FindUnkeyed notes all leases of a group that count against no key. It is called by Lead, and when the group gets its
 // first key rule.
 func (kh *Holds) FindUnkeyed(group uint32) {
-	if !kh.State.Leases.HasKeyRules(group) {
+	if !kh.State.Leases.Keys.HasKeyRules(group) {
 		return
 	}
 	for _, id := range kh.State.Sessions.LiveOf(group) {
@@ -142,7 +143,7 @@ func (kh *Holds) learnKeysOfHolds(group uint32) (done bool) {
 		return true
 	}
 	rest := slices.DeleteFunc(kh.unkeyedHolds[group], func(x unkeyedHold) bool {
-		h, held := kh.State.Leases.KeyHoldOf(&x.lease)
+		h, held := kh.State.Leases.Keys.KeyHoldOf(x.lease.Session, x.lease.Token, x.lease.Queue, x.lease.Offset)
 		if _, exists := kh.State.Topics.QueueSlot(x.topic, h.Queue); !held || !exists || h.UntilMs <= kh.NowMs() {
 			return true
 		}
@@ -177,8 +178,8 @@ func (kh *Holds) keyIn(group, topic uint32, queue uint16, offset uint64) (key ui
 		kh.Later(func() { kh.Mender.Wrong(topic, queue) })
 		return 0, false
 	}
-	if entry.OrderHash == 0 && kh.State.Leases.IsFair(group) {
-		return lease.NoKey, true
+	if entry.OrderHash == 0 && kh.State.Leases.Keys.IsFair(group) {
+		return keytable.NoKey, true
 	}
 	return entry.OrderHash, true
 }
@@ -187,7 +188,7 @@ func (kh *Holds) keyIn(group, topic uint32, queue uint16, offset uint64) (key ui
 // limit in the meantime. If the key cannot be read yet, the lease is restored and blocks the key from then on.
 func (kh *Holds) KeyRefuses(r *lease.Receipt) bool {
 	table := kh.State.Leases
-	if !table.HasKeyRules(r.Group) {
+	if !table.Keys.HasKeyRules(r.Group) {
 		return false
 	}
 	slot, _ := table.SlotOf(r.Sub)
@@ -195,14 +196,14 @@ func (kh *Holds) KeyRefuses(r *lease.Receipt) bool {
 		return false
 	}
 	key, _ := kh.keyAt(slot, r.Queue, r.Offset)
-	return key != 0 && !table.KeyMayRun(r.Group, key)
+	return key != 0 && !table.Keys.KeyMayRun(r.Group, key)
 }
 
 // RefundStart returns the start that a lease has used to the rates of its key and its group, because no handler has
 // seen the message. The caller then appends the record that ends the lease.
 func (kh *Holds) RefundStart(subID uint32, queue uint16, offset uint64) {
 	slot, ok := kh.State.Leases.SlotOf(subID)
-	if !ok || !kh.State.Leases.HasKeyRules(kh.State.Leases.At(slot).Group) {
+	if !ok || !kh.State.Leases.Keys.HasKeyRules(kh.State.Leases.At(slot).Group) {
 		return
 	}
 	if r, ok := kh.State.Leases.RefundedStart(slot, queue, offset, kh.NowMs()); ok {

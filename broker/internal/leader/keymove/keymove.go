@@ -63,7 +63,7 @@ func New(nd *node.Node, client request.Client, next *state.Shards) *Check {
 		for _, subSlot := range st.Leases.SubsOf(id) {
 			sub := st.Leases.At(subSlot)
 			g, _ := st.Sessions.GroupByID(sub.Group)
-			if (g.Rules.Assigned || st.Leases.LimitsKeys(g.ID)) && !nd.IsUnsubscribed(subSlot) {
+			if (g.Rules.Assigned || st.Leases.Keys.LimitsKeys(g.ID)) && !nd.IsUnsubscribed(subSlot) {
 				t.readers = append(t.readers, reader{
 					subID: sub.ID, group: st.Sessions.GroupName(g.ID), queues: len(st.Topics.QueuesOf(topicSlot)),
 					isAssigned: g.Rules.Assigned, isOrdered: g.Rules.Ordered || g.Rules.Assigned,
@@ -218,7 +218,7 @@ func openOffsets(st *state.State, subID uint32, q uint16, from, end uint64) (off
 	if !ok {
 		return nil, end
 	}
-	holdsDead, left := st.Leases.HoldsDead(st.Leases.At(slot).Group), pageSize
+	holdsDead, left := st.Leases.Keys.HoldsDead(st.Leases.At(slot).Group), pageSize
 	visit := func(offset uint64) bool {
 		if l := st.Leases.Look(slot, q, offset); l.IsOpen() || holdsDead && l.Progress == lease.Dead {
 			offsets = append(offsets, offset)

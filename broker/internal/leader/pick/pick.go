@@ -23,6 +23,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/holdup"
 	"github.com/leasemq/leasemq/broker/internal/leader/priority"
 	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/internal/state/keytable"
 	"github.com/leasemq/leasemq/lease"
 )
 
@@ -154,7 +155,7 @@ type keyQueueName struct {
 
 // keyQueueUse is what the plan has done to one key queue.
 type keyQueueUse struct {
-	lease.OpenKey // with the plan's value of Overtaken
+	keytable.OpenKey // with the plan's value of Overtaken
 	// passed counts, by source, the jobs at its head that decide has dealt with.
 	passed           [keyBlocked + 1]int
 	suspects         int // those among them that keep a place in the key's limits
@@ -207,7 +208,7 @@ func (p *Picker) Commit(turns *Turns, exhausted func(queue uint16)) {
 	}
 	for _, k := range p.keyQueues {
 		if k.overtakenChanged {
-			p.table.SetOvertaken(k.OpenKey, k.Overtaken)
+			p.table.Keys.SetOvertaken(k.OpenKey, k.Overtaken)
 		}
 	}
 }
@@ -239,7 +240,7 @@ func (p *Picker) queue(n uint16) *queueUse {
 }
 
 // keyQueue returns what the plan has done to the key queue k.
-func (p *Picker) keyQueue(k lease.OpenKey) keyQueueUse {
+func (p *Picker) keyQueue(k keytable.OpenKey) keyQueueUse {
 	if use, ok := p.keyQueues[keyQueueName{k.Key, k.Queue}]; ok {
 		return use
 	}

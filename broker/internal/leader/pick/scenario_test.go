@@ -9,9 +9,8 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/datadriven"
-
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/internal/state/keytable"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -102,7 +101,7 @@ func (c *command) number(name string, otherwise int) int {
 
 func (c *command) limit(name string) uint32 {
 	if _, ok := c.numbers[name]; !ok {
-		return lease.NoLimit
+		return keytable.NoLimit
 	}
 	return uint32(c.number(name, 0))
 }
@@ -121,9 +120,9 @@ func (c *command) rest() (words []string) {
 func (b *testBroker) run(c *command) {
 	switch c.name {
 	case "rules":
-		b.setRules(lease.KeyRules{
+		b.setRules(keytable.Rules{
 			Ordered: c.flag("ordered"), HoldDead: c.flag("hold-dead"), Fair: c.flag("fair"),
-			KeyLimit: lease.KeyLimit{Running: c.limit("max-per-key"), Starts: c.limit("max-key-rate")},
+			PerKey: keytable.Limit{Running: c.limit("max-per-key"), Rate: keytable.KeyRate(c.limit("max-key-rate"), 0)},
 		}, c.number("max-in-flight", plenty))
 	case "key":
 		b.table.ApplyKeyLimit(&codec.KeyLimit{

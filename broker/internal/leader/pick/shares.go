@@ -4,12 +4,12 @@ import (
 	"slices"
 
 	"github.com/leasemq/leasemq/broker/internal/leader/priority"
-	"github.com/leasemq/leasemq/lease"
+	"github.com/leasemq/leasemq/internal/state/keytable"
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// A fair group (lease/fair.go) takes one job at a time from the key with the fewest leased jobs. It can compare only the
-// keys that the table knows, so it first sorts its backlog into key queues, with records of their own.
+// A fair group (keytable/fair.go) takes one job at a time from the key with the fewest leased jobs. It can compare only
+// the keys that the table knows, so it first sorts its backlog into key queues, with records of their own.
 //
 // If the open key queues do not fill a pop, the plan continues like that of any group with key rules. Delivery therefore
 // goes on when the sorting has run out of time or memory, and a group without a backlog needs no sorting.
@@ -65,7 +65,7 @@ func (p *Picker) sortQueues(first, n int) {
 
 // candidate is a key queue that competes for the next job of a fair group.
 type candidate struct {
-	lease.OpenKey
+	keytable.OpenKey
 	planned  int  // jobs of the key in the plan when the candidate was last updated
 	followed bool // the next open key queue of its queue has become a candidate
 }
@@ -83,7 +83,7 @@ func (p *Picker) pickFairly(first, n int) (usedUp bool) {
 	p.candidates = p.candidates[:0]
 	for number := uint16(first); number < uint16(first+n); number++ {
 		if p.topic.Active(number) {
-			p.addCandidateAfter(lease.OpenKey{Queue: number})
+			p.addCandidateAfter(keytable.OpenKey{Queue: number})
 		}
 	}
 	for len(p.candidates) > 0 && !p.isFull() {
@@ -112,8 +112,8 @@ func (p *Picker) pickFairly(first, n int) (usedUp bool) {
 	return !p.isFull()
 }
 
-func (p *Picker) addCandidateAfter(k lease.OpenKey) {
-	if next, ok := p.table.NextOpen(p.Sub, k, p.NowMs); ok {
+func (p *Picker) addCandidateAfter(k keytable.OpenKey) {
+	if next, ok := p.table.Keys.NextOpen(p.Sub, k, p.NowMs); ok {
 		p.candidates = append(p.candidates, candidate{OpenKey: next})
 	}
 }
@@ -133,11 +133,11 @@ func (p *Picker) bestCandidate() (best int) {
 
 // rivalsOf appends to list the key queues of j's key, unless the topic has no priorities or the key has no limit. It also
 // returns the rank of the highest level below that of j in which the key has jobs.
-func (p *Picker) rivalsOf(list []lease.OpenKey, j *job) (_ []lease.OpenKey, lower int) {
-	if p.LevelQueues == 0 || p.table.LimitOf(p.Group, j.key) == lease.Unlimited {
+func (p *Picker) rivalsOf(list []keytable.OpenKey, j *job) (_ []keytable.OpenKey, lower int) {
+	if p.LevelQueues == 0 || p.table.Keys.LimitOf(p.Group, j.key) == keytable.Unlimited {
 		return nil, 0
 	}
-	list, lower = p.table.AppendQueuesOfKey(list, p.Sub, j.key, p.NowMs), protocol.PriorityLevels
+	list, lower = p.table.Keys.AppendQueuesOfKey(list, p.Sub, j.key, p.NowMs), protocol.PriorityLevels
 	for _, k := range list {
 		if rank := p.rankOf(k.Queue); rank > p.rankOf(j.Queue) {
 			lower = min(lower, rank)
@@ -150,7 +150,7 @@ func (p *Picker) rankOf(queue uint16) int { return priority.RankOf(queue, p.Leve
 
 // countOvertaking notes that j starts before the jobs of its key in the next lower level.
 func (p *Picker) countOvertaking(j *job) {
-	var buffer [protocol.PriorityLevels]lease.OpenKey
+	var buffer [protocol.PriorityLevels]keytable.OpenKey
 	rivals, lower := p.rivalsOf(buffer[:0], j)
 	for _, k := range rivals {
 		use := p.keyQueue(k)
@@ -170,7 +170,7 @@ func (p *Picker) countOvertaking(j *job) {
 // offerOwedStart is called before j starts. If its key owes that start to a lower level, offerOwedStart offers one job of
 // that level, and reports whether the plan has taken it.
 func (p *Picker) offerOwedStart(j *job) (taken bool) {
-	var buffer [protocol.PriorityLevels]lease.OpenKey
+	var buffer [protocol.PriorityLevels]keytable.OpenKey
 	rivals, lower := p.rivalsOf(buffer[:0], j)
 	had := len(p.Rows)
 	for _, k := range rivals {
@@ -187,7 +187,7 @@ const maxKeyLookups = 64
 
 // returnedJobMayPrecede reports whether a returned job that is in no key queue may have the key of k. In an ordered
 // group, that job may have to precede the jobs of k.
-func (p *Picker) returnedJobMayPrecede(k lease.OpenKey) (may bool) {
+func (p *Picker) returnedJobMayPrecede(k keytable.OpenKey) (may bool) {
 	if p.queue(k.Queue).pos.Ready > maxKeyLookups {
 		return true
 	}

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/leasemq/leasemq/internal/state/keytable"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
-	"github.com/leasemq/leasemq/lease"
 )
 
 // testdata/backlogs has the rules of a sweep. The tests here need random choices, failures or many queues.
@@ -123,7 +123,7 @@ func TestSweepsDeliverEachJobAndKeepTheOrderOfKeys(t *testing.T) {
 	for _, ordered := range []bool{false, true} {
 		const jobs = 7 * 2 * minBacklogJobs
 		b := newTestBroker(t, t.Name(), &command{numbers: map[string]int{"queues": 3}})
-		b.setRules(lease.KeyRules{Ordered: ordered, KeyLimit: lease.Unlimited}, 150)
+		b.setRules(keytable.Rules{Ordered: ordered, PerKey: keytable.Unlimited}, 150)
 		b.limits.record.Skipped = 64
 		b.sendBacklog(jobs, 60, 0, 0, 0, 0, 1, 1, 2)
 		b.age()

@@ -8,6 +8,7 @@ import (
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/consumequeue"
+	"github.com/leasemq/leasemq/internal/state/keytable"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -97,7 +98,7 @@ func (b *testBroker) job(name string) *testJob {
 	return b.jobs[name]
 }
 
-func (b *testBroker) setRules(rules lease.KeyRules, maxInFlight int) {
+func (b *testBroker) setRules(rules keytable.Rules, maxInFlight int) {
 	b.table.SetKeyRules(groupID, rules, 0)
 	b.terms.Ordered, b.terms.Fair, b.terms.MaxInFlight = rules.Ordered, rules.Fair, maxInFlight
 	b.markAllActive()
@@ -187,10 +188,11 @@ func (b *testBroker) reset() {
 
 func (b *testBroker) begin(maxJobs, maxBytes int) *Picker {
 	terms := b.terms
-	terms.Keyed, terms.MaxJobs, terms.MaxBytes, terms.Record = b.table.HasKeyRules(groupID), maxJobs, maxBytes, b.limits.record
+	terms.Keyed = b.table.Keys.HasKeyRules(groupID)
+	terms.MaxJobs, terms.MaxBytes, terms.Record = maxJobs, maxBytes, b.limits.record
 	terms.UnsettledPerQueue, terms.UnsettledFree = b.limits.perQueue, b.limits.unsettled-b.table.Unsettled()
 	terms.ShortOfMemory, terms.NoNewKeys = b.limits.shortOfMemory, b.limits.noNewKeys
-	terms.BlockedFree = b.limits.blocked - b.table.Parked()
+	terms.BlockedFree = b.limits.blocked - b.table.Keys.Parked()
 	b.picker.Begin(b.table, b, &terms, &b.turns)
 	return &b.picker
 }
@@ -202,7 +204,7 @@ func (b *testBroker) pop(maxJobs, maxBytes int, emptySession bool) (names []stri
 	for more := true; more; {
 		b.begin(maxJobs, maxBytes)
 		if !(emptySession && p.SuspectWaits() && p.PickSuspect()) && p.PickOrAskToSort() {
-			b.begin(0, 0).BlockedFree = b.limits.sortable - b.table.Parked()
+			b.begin(0, 0).BlockedFree = b.limits.sortable - b.table.Keys.Parked()
 			p.Sort()
 			details += b.carryOut("sorted")
 			if p.Holds&RecordFull != 0 {
@@ -265,7 +267,7 @@ func (b *testBroker) carryOut(wordForBlocked string) (details string) {
 	rec := codec.Grant{Sub: subID, Number: b.grants, DeadlineMs: p.NowMs + plenty, Runs: p.Runs}
 	if p.HasKeys {
 		b.table.GrantByKey(&codec.GrantByKey{Grant: rec, AtMs: p.NowMs, Keys: p.Keys}, epoch, p.NowMs, b.grants)
-		b.table.OpenQueues(p.Sub, func(queue uint16) { b.active[queue] = true })
+		b.table.Keys.OpenQueues(p.Sub, func(queue uint16) { b.active[queue] = true })
 	} else {
 		b.table.Grant(&rec, epoch, p.NowMs, b.grants)
 	}

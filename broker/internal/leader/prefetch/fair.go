@@ -22,7 +22,7 @@ func (g *Grants) availableIdleKeys(p Pop) int {
 	table := g.node.State.Leases
 	ofOthers := int(table.At(p.Sub).Leased) - int(table.Held(p.Session))
 	spare := min(max(ofOthers, minSpareIdleKeys), maxSpareIdleKeys)
-	return table.CountIdleKeys(p.Sub, p.ForHandlers+p.Prefetch+spare) - spare
+	return table.Keys.CountIdleKeys(p.Sub, p.ForHandlers+p.Prefetch+spare) - spare
 }
 
 // NotePop is called for each new pop. A session that has a free handler has no prefetched jobs left.
@@ -33,7 +33,7 @@ func (g *Grants) NotePop(p Pop) {
 }
 
 func (g *Grants) noteFairGrant(p Pop, prefetched grant) {
-	if prefetched.jobs <= 0 || !g.node.State.Leases.IsFair(p.Group) {
+	if prefetched.jobs <= 0 || !g.node.State.Leases.Keys.IsFair(p.Group) {
 		return
 	}
 	if g.newest[p.subscription()] == nil {
@@ -45,7 +45,7 @@ func (g *Grants) noteFairGrant(p Pop, prefetched grant) {
 // IdleKeysLast returns how many jobs at the end of a plan of that many jobs must each be the only leased job of their key.
 func (g *Grants) IdleKeysLast(p Pop, planned int, nowMs int64) int {
 	switch {
-	case p.Prefetch == 0 && len(g.newest) == 0, !g.node.State.Leases.IsFair(p.Group):
+	case p.Prefetch == 0 && len(g.newest) == 0, !g.node.State.Leases.Keys.IsFair(p.Group):
 		return 0
 	case g.mayBeWaiting(p.subscription(), nowMs):
 		g.restricted[p.subscription()] = true

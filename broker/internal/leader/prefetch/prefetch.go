@@ -55,11 +55,11 @@ func (g *Grants) Allowed(p Pop, nowMs int64) int {
 		return 0
 	}
 	table := g.node.State.Leases
-	isFair := table.IsFair(p.Group)
+	isFair := table.Keys.IsFair(p.Group)
 	switch {
-	case !isFair && !table.HasRates(p.Group):
+	case !isFair && !table.Keys.HasRates(p.Group):
 		return p.Prefetch
-	case p.IsWaiting, table.HasKeyRates(p.Group):
+	case p.IsWaiting, table.Keys.HasKeyRates(p.Group):
 		return 0
 	}
 	most := min(p.ForHandlers+p.Prefetch, g.roomInRate(p.Group, nowMs))

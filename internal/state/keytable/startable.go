@@ -1,4 +1,4 @@
-package lease
+package keytable
 
 // This file counts the messages that the limits of keys and the rate of a group allow to start, for reports. The
 // counts use only state that every node of a cluster has.
@@ -11,22 +11,16 @@ type Startable struct {
 	Due uint64
 }
 
-// LimitsKeys reports whether a group is ordered, or has a limit for some key.
-func (t *Table) LimitsKeys(group uint32) bool {
-	g := t.keyedGroups[group]
-	return g != nil && (g.Ordered || g.KeyLimit != Unlimited || len(g.own) > 0)
-}
-
 // StartableOfKey returns how many more messages of a key may start at nowMs on the lease clock, in all queues together.
 func (t *Table) StartableOfKey(group uint32, hash uint64, nowMs int64) Startable {
 	var room, leased uint32
-	var limit KeyLimit
+	var limit Limit
 	var nextUs int64
-	if k := t.keys.find(group, hash); k != 0 {
+	if k := t.keys.Find(group, hash); k != 0 {
 		room, leased, limit = t.leaseRoomOfKey(k)
-		nextUs = t.keys.rows.At(k).nextUs
+		nextUs = t.keys.Rows.At(k).nextUs
 		if sinceMs, loaded := t.loadedLeasesMs[k]; loaded && nextUs == 0 && leased > 0 {
-			nextUs = min(limit.nextStart(0, sinceMs), nowMs*1000)
+			nextUs = min(limit.Rate.nextStart(0, sinceMs), nowMs*1000)
 		}
 	} else {
 		limit = t.LimitOf(group, hash)
@@ -34,25 +28,25 @@ func (t *Table) StartableOfKey(group uint32, hash uint64, nowMs int64) Startable
 		room = limit.Running - min(limit.Running, leased)
 	}
 	s := Startable{uint64(room), uint64(room)}
-	if limit.Starts != NoLimit {
-		due := dueStarts(nextUs, nowMs, limit.spacingUs(), leased > 0)
-		s.Due = min(s.Due, max(due, uint64(limit.startsAt(nextUs, nowMs))))
+	if limit.Rate.IsSet() {
+		due := limit.Rate.dueStarts(nextUs, nowMs, leased > 0)
+		s.Due = min(s.Due, max(due, uint64(limit.Rate.startsAt(nextUs, nowMs))))
 	}
 	return s
 }
 
-// noteLoadedLease is called for each entry i whose key a snapshot names. A snapshot omits a key's next start if that is in
-// the past, but the starts that the key has missed count from there. Until the key starts again, the beginning of its
-// newest lease stands in for its latest start.
-func (t *Table) noteLoadedLease(i uint32) {
-	e, k := t.entries.At(i), t.keyQueues.At(t.keyQueueOf(i)).key
-	if key := t.keys.rows.At(k); e.state != leased || t.LimitOf(key.group, key.hash).Starts == NoLimit {
+// NoteLoadedLease is called for each lease of key queue l that a snapshot has, with the time at which it began. A
+// snapshot omits a key's next start if that is in the past, but the starts that the key has missed count from there.
+// Until the key starts again, the beginning of its newest lease stands in for its latest start.
+func (t *Table) NoteLoadedLease(l uint32, sinceMs int64) {
+	k := t.keyQueues.At(l).key
+	if !t.LimitOf(t.KeyOf(l)).Rate.IsSet() {
 		return
 	}
 	if t.loadedLeasesMs == nil {
 		t.loadedLeasesMs = map[uint32]int64{}
 	}
-	t.loadedLeasesMs[k] = max(t.loadedLeasesMs[k], e.sinceMs)
+	t.loadedLeasesMs[k] = max(t.loadedLeasesMs[k], sinceMs)
 }
 
 // KeyBacklog is the number of messages that wait for one key in one queue.
@@ -61,47 +55,47 @@ type KeyBacklog struct{ Key, Messages uint64 }
 // AppendKeyBacklogs appends to list the keys for which messages of a queue wait, in no particular order. Each keyQueue
 // that it reads takes one from *budget, and it stops when the budget ends.
 func (t *Table) AppendKeyBacklogs(list []KeyBacklog, slot uint32, queue uint16, budget *int) []KeyBacklog {
-	c := t.cursors.At(t.queues[slot][queue])
-	if c.keys == 0 {
+	ci := t.cursorOf(slot, queue)
+	if ci == 0 {
 		return list
 	}
-	keys := t.cursorKeys.At(c.keys)
+	keys := t.cursors.At(ci)
 	for l, left := keys.firstQueue, keys.nOpen+keys.nStopped; l != 0 && left > 0 && *budget > 0; l = t.keyQueues.At(l).next {
 		*budget--
 		if x := t.keyQueues.At(l); x.hasMessages() {
-			list, left = append(list, KeyBacklog{t.keys.rows.At(x.key).hash, uint64(x.messages())}), left-1
+			list, left = append(list, KeyBacklog{t.keys.Rows.At(x.key).hash, uint64(x.messages())}), left-1
 		}
 	}
 	return list
 }
 
-// readyIn returns how many of the messages of keyQueue l count as ready. These are its next messages, as far as a pop of
-// its queue could take them. In a fair group, all messages of an open keyQueue count.
+// readyIn returns how many of the messages of keyQueue l count as ready. These are its next messages, as far as a pop
+// of its queue could take them. In a fair group, all messages of an open keyQueue count.
 func (t *Table) readyIn(l uint32) uint32 {
 	x := t.keyQueues.At(l)
 	if !x.open {
 		return 0
 	}
-	if t.IsFair(t.keys.rows.At(x.key).group) {
+	if t.IsFair(t.keys.Rows.At(x.key).group) {
 		return x.messages()
 	}
-	room, _ := t.roomOfKey(x.key, t.wheel.Now())
+	room, _ := t.roomOfKey(x.key, t.owner.NowMs())
 	return min(max(room, 1), x.messages()) // an open key lacks room only until it is rechecked
 }
 
-// ReadyOfKeys returns how many of the messages that wait for their keys in a queue count as ready; see WaitsForKey.
+// ReadyOfKeys returns how many of the messages that wait for their keys in a queue count as ready; see IsHeldBack.
 // Each keyQueue that it reads takes one from *budget. If the budget ends first, the result is an estimate from those.
 func (t *Table) ReadyOfKeys(slot uint32, queue uint16, budget *int) (n uint64) {
-	c := t.cursors.At(t.queues[slot][queue])
-	if c.keys == 0 {
+	ci := t.cursorOf(slot, queue)
+	if ci == 0 {
 		return 0
 	}
-	keys, read := t.cursorKeys.At(c.keys), uint64(0)
-	group := t.subs.At(slot).group
+	keys, read := t.cursors.At(ci), uint64(0)
+	group := t.subs[slot].group
 	switch g := t.keyedGroups[group]; {
 	case g == nil || g.Fair || keys.nInOpen == keys.nOpen:
 		return uint64(keys.nInOpen)
-	case *budget <= 0, g.Ordered && t.keys.find(group, NoKey) == 0: // NoKey remains from a time when the group was fair
+	case *budget <= 0, g.Ordered && t.keys.Find(group, NoKey) == 0: // NoKey remains from a time when the group was fair
 		return uint64(keys.nOpen)
 	}
 	for l := keys.firstOpen; l != 0 && *budget > 0; l = t.keyQueues.At(l).nextOpen {
@@ -114,26 +108,8 @@ func (t *Table) ReadyOfKeys(slot uint32, queue uint16, budget *int) (n uint64) {
 // the group has leased messages. limited is false if the group has no rate.
 func (t *Table) DueStarts(group uint32, nowMs int64, busy bool) (starts uint64, limited bool) {
 	g := t.keyedGroups[group]
-	if g == nil || g.Rate.Starts == 0 {
+	if g == nil || !g.Rate.IsSet() {
 		return 0, false
 	}
-	nextUs := int64(0)
-	if k := t.keys.find(group, wholeGroup); k != 0 {
-		nextUs = t.keys.rows.At(k).nextUs
-	}
-	return dueStarts(nextUs, nowMs, g.Rate.spacingUs(), busy), true
-}
-
-// dueStarts returns the number of starts that a rate has allowed from nextUs to nowMs, apart from those that a pop can
-// still make up for. While a message is leased, the jobs have lasted that long, so each of these starts lacks a handler.
-// Otherwise nothing is known about the length of the jobs, and it is taken to be one second.
-func dueStarts(nextUs, nowMs, spacingUs int64, busy bool) uint64 {
-	lateUs := nowMs*1000 - nextUs
-	if lateUs < 0 {
-		return 0
-	}
-	if lateUs = max(lateUs-slackUs, 0); !busy || nextUs == 0 {
-		lateUs = min(lateUs, 1_000_000)
-	}
-	return uint64(lateUs/spacingUs) + 1
+	return g.Rate.dueStarts(t.NextStartUs(group), nowMs, busy), true
 }

@@ -1,8 +1,7 @@
-package lease
+package keytable
 
 import (
 	"cmp"
-	"fmt"
 	"math"
 	"slices"
 	"sort"
@@ -19,7 +18,7 @@ import (
 // NoKey is the key hash under which a fair group counts the messages that have no order key. No limit applies to it.
 const NoKey = math.MaxUint64
 
-// IsFair reports whether a group has the rule KeyRules.Fair.
+// IsFair reports whether a group has the rule Rules.Fair.
 func (t *Table) IsFair(group uint32) bool {
 	g := t.keyedGroups[group]
 	return g != nil && g.Fair
@@ -31,11 +30,11 @@ func (t *Table) KeyQueues() int { return t.keyQueues.Len() }
 // OldestOfOpen returns the lowest offset among a queue's blocked messages if its key is open. Otherwise it returns the
 // first blocked message of the open key with the most leased messages. ok is false if there is neither.
 func (t *Table) OldestOfOpen(slot uint32, queue uint16) (offset uint64, ok bool) {
-	ci := t.queues[slot][queue]
-	if offset, ok = t.nextBlocked(t.cursors.At(ci), 0); !ok || t.keyQueues.At(t.blockedIn(ci, offset)).open {
+	ci := t.cursorOf(slot, queue)
+	if offset, ok = t.NextBlocked(ci, 0); !ok || t.keyQueues.At(t.BlockedIn(ci, offset)).open {
 		return offset, ok
 	}
-	if l := t.cursorKeys.At(t.cursors.At(ci).keys).lastOpen; l != 0 {
+	if l := t.cursors.At(ci).lastOpen; l != 0 {
 		return t.keyQueues.At(l).head, t.keyQueues.At(l).blocked > 0
 	}
 	return 0, false
@@ -43,14 +42,17 @@ func (t *Table) OldestOfOpen(slot uint32, queue uint16) (offset uint64, ok bool)
 
 // IsIdleKey reports whether a key has no leased message in a group.
 func (t *Table) IsIdleKey(group uint32, hash uint64) bool {
-	return t.leasedOfKey(group, hash, t.keys.find(group, hash)) == 0
+	return t.leasedOfKey(group, hash, t.keys.Find(group, hash)) == 0
 }
 
 // CountIdleKeys returns how many keys without a leased message have an open keyQueue in a fair group's subscription.
 // It counts no further than limit.
 func (t *Table) CountIdleKeys(slot uint32, limit int) (n int) {
-	for _, ci := range t.queues[slot] {
-		l := t.cursorKeys.At(t.cursors.At(ci).keys).firstOpen
+	for _, ci := range t.cursorsOf(slot) {
+		if ci == 0 {
+			continue
+		}
+		l := t.cursors.At(ci).firstOpen
 		for ; l != 0 && n < limit && t.keyQueues.At(l).rank == 0; l = t.keyQueues.At(l).nextOpen {
 			if l == t.firstOpenOfKey(t.keyQueues.At(l).key, slot) { // a key can span several queues
 				n++
@@ -62,7 +64,7 @@ func (t *Table) CountIdleKeys(slot uint32, limit int) (n int) {
 
 // firstOpenOfKey returns the first open keyQueue that key k has in a subscription, or 0 if there is none.
 func (t *Table) firstOpenOfKey(k, slot uint32) uint32 {
-	for l := t.keys.rows.At(k).firstQueue; l != 0; l = t.keyQueues.At(l).nextOfKey {
+	for l := t.keys.Rows.At(k).firstQueue; l != 0; l = t.keyQueues.At(l).nextOfKey {
 		if x := t.keyQueues.At(l); x.open && t.cursors.At(x.cursor).sub == slot {
 			return l
 		}
@@ -72,7 +74,7 @@ func (t *Table) firstOpenOfKey(k, slot uint32) uint32 {
 
 // rankOfKey returns the rank that the keyQueues of key k must have.
 func (t *Table) rankOfKey(k uint32) uint32 {
-	if key := t.keys.rows.At(k); t.IsFair(key.group) {
+	if key := t.keys.Rows.At(k); t.IsFair(key.group) {
 		return t.leasedOfKey(key.group, key.hash, k)
 	}
 	return 0
@@ -97,14 +99,11 @@ func (t *Table) setRank(l, rank uint32) {
 func (t *Table) endTurnInLevel(l uint32) {
 	x := t.keyQueues.At(l)
 	own := t.cursors.At(x.cursor)
-	s := t.subs.At(own.sub)
+	s := t.subs[own.sub]
 	if !t.IsFair(s.group) {
 		return
 	}
-	n := uint16(math.MaxUint16)
-	if t.LevelQueues != nil {
-		n = cmp.Or(t.LevelQueues(s.topic), n)
-	}
+	n := cmp.Or(t.owner.LevelQueues(s.topic), math.MaxUint16)
 	var others []uint32
 	for l = x.nextOfKey; l != 0; l = t.keyQueues.At(l).nextOfKey {
 		if c := t.cursors.At(t.keyQueues.At(l).cursor); c.sub == own.sub && c.queue/n == own.queue/n {
@@ -121,16 +120,16 @@ func (t *Table) endTurnInLevel(l uint32) {
 // so that the key also precedes those of other cursors.
 const returnedTurnWait = 1 << 30
 
-// returnTurn is called when a message of keyQueue l, which may be 0, was released before it started. If that leaves a
+// ReturnTurn is called when a message of keyQueue l, which may be 0, was released before it started. If that leaves a
 // key of a fair group without a leased message, the key goes first instead of waiting for all other keys again.
-func (t *Table) returnTurn(l uint32) {
-	if l != 0 && t.IsFair(t.keys.rows.At(t.keyQueues.At(l).key).group) {
-		t.goFirst(l)
+func (t *Table) ReturnTurn(l uint32) {
+	if l != 0 && t.IsFair(t.keys.Rows.At(t.keyQueues.At(l).key).group) {
+		t.GoFirst(l)
 	}
 }
 
-// goFirst moves keyQueue l, which may be 0, before the other open ones, if it is open and has the rank 0.
-func (t *Table) goFirst(l uint32) {
+// GoFirst moves keyQueue l, which may be 0, before the other open ones, if it is open and has the rank 0.
+func (t *Table) GoFirst(l uint32) {
 	if l == 0 {
 		return
 	}
@@ -138,7 +137,7 @@ func (t *Table) goFirst(l uint32) {
 	if !x.open || x.rank > 0 {
 		return
 	}
-	first := t.keyQueues.At(t.cursorKeys.At(t.cursors.At(x.cursor).keys).firstOpen)
+	first := t.keyQueues.At(t.cursors.At(x.cursor).firstOpen)
 	turn := t.turns - uint32(max(t.waited(first)+1, returnedTurnWait))
 	t.unlinkOpen(l)
 	t.keyQueues.Mut(l).turn = turn
@@ -159,7 +158,7 @@ func (t *Table) ranksUpTo(heads []uint32, rank uint32) int {
 // longer than the first one of that rank. The starts of a key in other levels therefore do not cost it its turn.
 func (t *Table) linkOpen(l uint32) {
 	x := t.keyQueues.Mut(l)
-	keys, heads := t.cursorKeys.Mut(t.cursors.At(x.cursor).keys), t.rankHeads[x.cursor]
+	keys, heads := t.cursors.Mut(x.cursor), t.rankHeads[x.cursor]
 	i, first := t.ranksUpTo(heads, x.rank), keys.firstOpen
 	if i > 0 {
 		first = heads[i-1]
@@ -194,7 +193,7 @@ func (t *Table) waited(x *keyQueue) int { return int(t.turns - x.turn) }
 // unlinkOpen removes keyQueue l from its cursor's list of open keyQueues.
 func (t *Table) unlinkOpen(l uint32) {
 	x := t.keyQueues.Mut(l)
-	keys := t.cursorKeys.Mut(t.cursors.At(x.cursor).keys)
+	keys := t.cursors.Mut(x.cursor)
 	if t.beginsRank(x) {
 		heads := t.rankHeads[x.cursor]
 		switch i := t.ranksUpTo(heads, x.rank) - 1; {
@@ -217,26 +216,4 @@ func (t *Table) unlinkOpen(l uint32) {
 		keys.lastOpen = x.prevOpen
 	}
 	x.prevOpen, x.nextOpen = 0, 0
-}
-
-// auditOpenOrder checks the ranks, the order and the message count of the open keyQueues of cursor ci.
-func (t *Table) auditOpenOrder(ci uint32) error {
-	keys := t.cursorKeys.At(t.cursors.At(ci).keys)
-	var heads []uint32
-	var rank, messages uint32
-	for l := keys.firstOpen; l != 0; l = t.keyQueues.At(l).nextOpen {
-		x := t.keyQueues.At(l)
-		if x.rank < rank || t.recheckKeysBelow <= 1 && x.rank != t.rankOfKey(x.key) {
-			return fmt.Errorf("an open key has rank %d instead of %d, or follows rank %d", x.rank, t.rankOfKey(x.key), rank)
-		}
-		if x.rank > rank {
-			heads = append(heads, l)
-		}
-		rank, messages = x.rank, messages+x.messages()
-	}
-	if !slices.Equal(heads, t.rankHeads[ci]) || messages != keys.nInOpen {
-		return fmt.Errorf("found/stored: first keys of ranks %v/%v, messages of open keys %d/%d",
-			heads, t.rankHeads[ci], messages, keys.nInOpen)
-	}
-	return nil
 }

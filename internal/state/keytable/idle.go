@@ -1,9 +1,9 @@
-package lease
+package keytable
 
 import "container/heap"
 
-// A key without messages is idle while its rate forbids the next start, and lapsed afterwards. It is removed only once a
-// grant has recorded that time, so that every node has the same state. The memory budget counts only the idle keys,
+// A key without messages is idle while its rate forbids the next start, and lapsed afterwards. It is removed only once
+// a grant has recorded that time, so that every node has the same state. The memory budget counts only the idle keys,
 // because a group that is held back for them gets no grant, and the next grant frees the lapsed ones.
 
 // idleKey names a key that has no messages left. Its activeKey is kept until its rate no longer delays the next start.
@@ -45,6 +45,16 @@ func (h *idleKeys) removeFirst() idleKey {
 // spareIdleKeys is the room that the heap of idle keys may keep while it is nearly empty.
 const spareIdleKeys = 1024
 
+// forgottenPerGrant is how many idle keys a grant removes beyond those that it can add. Advance removes the rest.
+const forgottenPerGrant = 256
+
+// Grant runs apply, which applies a GRANT_BY_KEY record with numKeys keys at stampMs. It then removes lapsed keys.
+func (t *Table) Grant(stampMs int64, numKeys int, apply func()) {
+	t.grantedMs = max(t.grantedMs, stampMs)
+	apply()
+	t.forgetIdleKeys(stampMs, numKeys+forgottenPerGrant)
+}
+
 // addIdleKey notes that a key has no messages left.
 func (t *Table) addIdleKey(key idleKey) {
 	t.idleKeys.add(key)
@@ -55,8 +65,8 @@ func (t *Table) addIdleKey(key idleKey) {
 func (t *Table) updateIdleKeys(group uint32) {
 	for i := range t.idleKeys {
 		if idle := &t.idleKeys[i]; idle.group == group {
-			if k := t.keys.find(group, idle.hash); k != 0 {
-				idle.nextUs = min(idle.nextUs, t.keys.rows.At(k).nextUs)
+			if k := t.keys.Find(group, idle.hash); k != 0 {
+				idle.nextUs = min(idle.nextUs, t.keys.Rows.At(k).nextUs)
 			}
 		}
 	}
@@ -98,9 +108,9 @@ func (t *Table) forgetIdleKeys(nowMs int64, limit int) (more bool) {
 
 // forgetKey removes a lapsed key, unless it has got messages or starts since it became idle.
 func (t *Table) forgetKey(idle idleKey) {
-	k := t.keys.find(idle.group, idle.hash)
-	if k != 0 && t.keys.rows.At(k).firstQueue == 0 && !t.delaysStarts(t.keys.rows.At(k).nextUs) {
-		t.keys.remove(k)
+	k := t.keys.Find(idle.group, idle.hash)
+	if k != 0 && t.keys.Rows.At(k).firstQueue == 0 && !t.delaysStarts(t.keys.Rows.At(k).nextUs) {
+		t.keys.Remove(k)
 	}
 }
 
@@ -110,10 +120,10 @@ func (t *Table) IdleKeys() int { return len(t.idleKeys) }
 // WaitingKeys returns a group's part of IdleKeys, and the number of its key queues that have messages to deliver. It
 // reads each cursor of the group.
 func (t *Table) WaitingKeys(group uint32) (idle, keyQueues int) {
-	for _, slot := range t.ofGroup[group] {
-		for _, ci := range t.queues[slot] {
-			if i := t.cursors.At(ci).keys; i != 0 {
-				keyQueues += int(t.cursorKeys.At(i).nOpen + t.cursorKeys.At(i).nStopped)
+	for _, slot := range t.owner.Subs(group) {
+		for _, ci := range t.cursorsOf(slot) {
+			if ci != 0 {
+				keyQueues += int(t.cursors.At(ci).nOpen + t.cursors.At(ci).nStopped)
 			}
 		}
 	}
@@ -123,5 +133,5 @@ func (t *Table) WaitingKeys(group uint32) (idle, keyQueues int) {
 // IsNewRatedKey reports whether a key has a rate and is not in the table, so that its next message takes memory for a
 // whole period.
 func (t *Table) IsNewRatedKey(group uint32, hash uint64) bool {
-	return t.LimitOf(group, hash).Starts != NoLimit && t.keys.find(group, hash) == 0
+	return t.LimitOf(group, hash).Rate.IsSet() && t.keys.Find(group, hash) == 0
 }

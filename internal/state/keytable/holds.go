@@ -1,4 +1,4 @@
-package lease
+package keytable
 
 import (
 	"cmp"
@@ -56,7 +56,7 @@ func (t *Table) ApplyKeyHolds(r *codec.KeyHolds) {
 		if h.UntilMs != 0 {
 			t.holds.add(h)
 		}
-		if k := t.keys.find(h.Group, h.Key); k != 0 {
+		if k := t.keys.Find(h.Group, h.Key); k != 0 {
 			t.refreshKey(k)
 		}
 	}
@@ -90,9 +90,9 @@ func (s *keyHolds) remove(i uint32) {
 // HasKeyHolds reports whether a session has any hold.
 func (t *Table) HasKeyHolds(session uint64) bool { return len(t.holds.bySession[session]) > 0 }
 
-// KeyHoldOf returns the hold that replaced the lease of a receipt, if there is one.
-func (t *Table) KeyHoldOf(r *Receipt) (h codec.KeyHold, ok bool) {
-	if i := t.holds.bySession[r.Session][heldLease{r.Token, r.Offset, r.Queue}]; i != 0 {
+// KeyHoldOf returns the hold that replaced a lease of a session, if there is one.
+func (t *Table) KeyHoldOf(session, token uint64, queue uint16, offset uint64) (h codec.KeyHold, ok bool) {
+	if i := t.holds.bySession[session][heldLease{token, offset, queue}]; i != 0 {
 		return *t.holds.rows.At(i), true
 	}
 	return h, false
@@ -117,28 +117,6 @@ func (t *Table) DueKeyHolds(nowMs int64, limit int) (due []codec.KeyHold, more b
 	return due, more
 }
 
-// KeyHoldFor returns the hold that would keep the key of a lease busy until the lease ends. The caller fills in the
-// session. ok is false if the message is not leased or counts against no key.
-func (t *Table) KeyHoldFor(slot uint32, queue uint16, offset uint64) (h codec.KeyHold, ok bool) {
-	i, e := t.lookup(slot, queue, offset)
-	if e == nil || e.state != leased {
-		return h, false
-	}
-	return t.keyHoldFor(i)
-}
-
-func (t *Table) keyHoldFor(i uint32) (h codec.KeyHold, ok bool) {
-	l := t.keyQueueOf(i)
-	if l == 0 {
-		return h, false
-	}
-	e, key := t.entries.At(i), t.keys.rows.At(t.keyQueues.At(l).key)
-	return codec.KeyHold{
-		Token: e.token, Queue: t.cursors.At(e.cursor).queue, Offset: e.offset,
-		Group: key.group, Key: key.hash, UntilMs: e.atMs,
-	}, true
-}
-
 func compareHolds(a, b codec.KeyHold) int {
 	return cmp.Or(cmp.Compare(a.Session, b.Session), cmp.Compare(a.Token, b.Token),
 		cmp.Compare(a.Queue, b.Queue), cmp.Compare(a.Offset, b.Offset))
@@ -153,12 +131,4 @@ func sortedHolds(rows *slab.Slab[codec.KeyHold]) (list []codec.KeyHold) {
 	}
 	slices.SortFunc(list, compareHolds)
 	return list
-}
-
-// keyHolds writes the snapshot rows of all holds.
-func (w *rowWriter) keyHolds() {
-	for part := range slices.Chunk(sortedHolds(w.v.holds), codec.MaxKeyHolds) {
-		row := codec.KeyHolds{Holds: part}
-		w.row(codec.RowKeyHolds, row.Append(w.buf))
-	}
 }

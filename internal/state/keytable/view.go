@@ -1,0 +1,146 @@
+package keytable
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/container/radix"
+	"github.com/leasemq/leasemq/internal/container/slab"
+)
+
+// View is a frozen copy of a Table, from which another goroutine can write a snapshot.
+type View struct {
+	// Limits has the limits of individual keys, sorted by group and key. PeriodMs is 0 for a second.
+	Limits []codec.KeyRate
+
+	cursors    *slab.Slab[cursor]
+	keyQueues  *slab.Slab[keyQueue]
+	keys       *slab.Slab[activeKey]
+	keyMembers *slab.Slab[keyMember]
+	holds      *slab.Slab[codec.KeyHold]
+	index      radix.Index
+	grantedMs  int64
+
+	membersByCursor map[uint32][]uint32 // indexes into keyMembers; built on first use
+}
+
+// Freeze returns a view of the current state. The view is valid until Thaw, and only one can exist at a time.
+func (t *Table) Freeze() *View {
+	return &View{
+		Limits: t.keyLimitRecords(), cursors: t.cursors.Freeze(), keyQueues: t.keyQueues.Freeze(),
+		keys: t.keys.Rows.Freeze(), keyMembers: t.keyMembers.Rows.Freeze(), holds: t.holds.rows.Freeze(),
+		index: t.index.Freeze(), grantedMs: t.grantedMs,
+	}
+}
+
+// Thaw releases the view that Freeze returned.
+func (t *Table) Thaw() {
+	t.cursors.Thaw()
+	t.keyQueues.Thaw()
+	t.keys.Rows.Thaw()
+	t.keyMembers.Rows.Thaw()
+	t.holds.rows.Thaw()
+	t.index.Thaw()
+}
+
+// Starts returns the next start of each key whose rate can still delay a message, and of each group with a rate.
+func (v *View) Starts() []codec.KeyStartRow { return pendingStarts(v.keys, v.grantedMs) }
+
+// Holds returns all holds.
+func (v *View) Holds() []codec.KeyHold { return sortedHolds(v.holds) }
+
+func (v *View) hashOf(l uint32) uint64 { return v.keys.At(v.keyQueues.At(l).key).hash }
+
+// EachReadyList calls visit for each key of cursor ci, with the id of its first ready message or 0.
+func (v *View) EachReadyList(ci uint32, visit func(first uint32, hash uint64)) {
+	for l := v.cursors.At(ci).firstQueue; l != 0; l = v.keyQueues.At(l).next {
+		visit(v.keyQueues.At(l).ready.head, v.hashOf(l))
+	}
+}
+
+// EachMember calls visit for each message of cursor ci that has joined a key queue.
+func (v *View) EachMember(ci uint32, visit func(offset, hash uint64)) {
+	if v.membersByCursor == nil {
+		v.membersByCursor = map[uint32][]uint32{}
+		for i := uint32(1); i < v.keyMembers.End(); i++ {
+			if v.keyMembers.Used(i) {
+				of := v.keyMembers.At(i).cursor
+				v.membersByCursor[of] = append(v.membersByCursor[of], i)
+			}
+		}
+	}
+	for _, i := range v.membersByCursor[ci] {
+		m := v.keyMembers.At(i)
+		visit(m.offset, v.hashOf(m.keyQueue))
+	}
+}
+
+// EachBlocked calls visit for the blocked messages of cursor ci in offset order, until visit returns false.
+func (v *View) EachBlocked(ci uint32, visit func(offset, hash uint64) bool) {
+	v.index.Walk(&v.cursors.At(ci).blocked, func(offset uint64, l uint32) bool { return visit(offset, v.hashOf(l)) })
+}
+
+// keyLimitRecords returns the limits of individual keys as records, sorted by group and key.
+func (t *Table) keyLimitRecords() []codec.KeyRate {
+	list := make([]codec.KeyRate, 0, t.keyLimits)
+	for _, group := range slices.Sorted(maps.Keys(t.keyedGroups)) {
+		from := len(list)
+		for _, own := range t.keyedGroups[group].own {
+			list = append(list, codec.KeyRate{PeriodMs: own.PeriodMs, KeyLimit: codec.KeyLimit{
+				Op: codec.OpUpdate, Group: group, Running: own.Running, PerSecond: own.Starts, Key: []byte(own.Key),
+			}})
+		}
+		slices.SortFunc(list[from:], func(a, b codec.KeyRate) int { return slices.Compare(a.Key, b.Key) })
+	}
+	return list
+}
+
+// pendingStarts returns the next start of each key whose rate can still delay a message, sorted by group and key hash.
+// It always includes the next start of a whole group, because the group's rate may be lowered.
+func pendingStarts(keys *slab.Slab[activeKey], grantedMs int64) []codec.KeyStartRow {
+	list := make([]codec.KeyStartRow, 0, keys.Len())
+	for i := uint32(1); i < keys.End(); i++ {
+		if k := keys.At(i); keys.Used(i) && (k.hash == wholeGroup || k.nextUs > max(grantedMs*1000-slackUs, 0)) {
+			list = append(list, codec.KeyStartRow{Group: k.group, Key: k.hash, NextUs: k.nextUs})
+		}
+	}
+	slices.SortFunc(list, func(a, b codec.KeyStartRow) int {
+		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Key, b.Key))
+	})
+	return list
+}
+
+// Hash passes the next starts, the holds and the limits of individual keys to put, in a deterministic order. The owner
+// hashes the keys of messages.
+func (t *Table) Hash(put func(...uint64)) {
+	for _, start := range pendingStarts(t.keys.Rows, t.grantedMs) {
+		put(uint64(start.Group), start.Key, uint64(start.NextUs))
+	}
+	for _, h := range sortedHolds(t.holds.rows) {
+		put(h.Session, h.Token, uint64(h.Queue), h.Offset, uint64(h.Group), h.Key, uint64(h.UntilMs))
+	}
+	for _, own := range t.keyLimitRecords() {
+		put(uint64(own.Group), codec.TagHash(string(own.Key)), uint64(own.Running)<<32|uint64(own.PerSecond))
+		if own.PeriodMs != 0 {
+			put(uint64(own.PeriodMs))
+		}
+	}
+}
+
+// These are upper bounds of the snapshot bytes that each kind of item takes.
+var (
+	keysRowBytes  = codec.RowBytes(&codec.KeysRow{})
+	keyedBytes    = codec.RowBytes(&codec.KeysRow{Messages: make([]codec.KeyedMessage, 1)}) - keysRowBytes
+	limitRowBytes = codec.RowBytes(&codec.KeyRate{})
+	holdRowBytes  = codec.RowBytes(&codec.KeyHolds{Holds: make([]codec.KeyHold, 1)})
+	startRowBytes = codec.RowBytes(&codec.KeyStartRow{})
+)
+
+// RowBytes returns an upper bound of the size of the table's snapshot rows. It takes constant time.
+func (t *Table) RowBytes() int64 {
+	return int64(t.holds.rows.Len())*holdRowBytes + int64(t.cursors.Len())*(keysRowBytes+codec.RowBlockBytes) +
+		int64(t.Members()+t.blocked)*keyedBytes +
+		int64(t.keyLimits)*limitRowBytes + t.keyLimitBytes + int64(t.keys.Rows.Len())*startRowBytes
+}
