@@ -16,16 +16,19 @@ type runningJob struct {
 	*conn
 	holder, other uint64
 	receipt       []byte
+	token         uint64
+	id            [16]byte
 }
 
 // startJob leases a0 for a minute. The invisible time of the group is 5 s and its session timeout 20 s.
 func startJob(r *rig) *runningJob {
 	c, s := r.keyed(protocol.GroupRules{Ordered: true, InvisibleMs: 5000, SessionTimeoutMs: 20_000})
-	c.sendKeys("a")
+	sent := c.send("jobs", codec.Message{OrderKey: "a", Body: []byte("a0")})
+	r.commit()
 	req := popRequest(s, "jobs", 1)
 	req.InvisibleMs = 60_000
-	p := c.pop(req)
-	return &runningJob{c, s, c.register("g", "other").Session, slices.Clone(p.Rows[0].Receipt)}
+	row := c.pop(req).Rows[0]
+	return &runningJob{c, s, c.register("g", "other").Session, slices.Clone(row.Receipt), row.Token, sent[0].MessageID}
 }
 
 // wait lets time pass while both sessions send heartbeats.
@@ -110,6 +113,47 @@ func TestKeyHoldOfSilentHolderExpires(t *testing.T) {
 			j.wait(2 * time.Second)
 			j.wantKeyBusy(false, "a second after it")
 		})
+	}
+}
+
+func TestHoldKeyOutlastsTheLeaseOfACancelledJob(t *testing.T) {
+	t.Parallel()
+	for name, cancel := range map[string]func(*runningJob){
+		"cancel": func(j *runningJob) {
+			j.ok(protocol.OpCancel, 0, &protocol.CancelRequest{MessageID: j.id}, nil)
+		},
+		"topic delete": revocations["topic delete"].revoke,
+	} {
+		for end, finish := range map[string]func(*runningJob){
+			"ack":  func(j *runningJob) { j.ack(j.holder, j.receipt) },
+			"time": func(j *runningJob) { j.wait(22 * time.Second) },
+			"session": func(j *runningJob) {
+				j.ok(protocol.OpUnregister, 0, &protocol.UnregisterRequest{Session: j.holder}, nil)
+			},
+		} {
+			t.Run(name+"/"+end, func(t *testing.T) {
+				j := startJob(newRig(t, nil))
+				cancel(j)
+				j.sendKeys("a")
+				hold := func(session uint64) (answer protocol.HoldKeyAnswer) {
+					req := &protocol.HoldKeyRequest{Session: session, Token: j.token, ForMs: 90_000, Topic: "jobs"}
+					j.ok(protocol.OpHoldKey, 0, req, &answer)
+					return answer
+				}
+				j.wantKeyBusy(true, "after the cancellation")
+				if own, other := hold(j.holder).HeldMs, hold(j.other).HeldMs; own != 90_000 || other != 0 {
+					t.Fatalf("the key is held for %d ms for the holder, and for %d ms for another session", own, other)
+				}
+				j.r.again(func(what string) {
+					j.conn = j.r.dial()
+					j.wantKeyBusy(true, what)
+				})
+				j.wait(70 * time.Second)
+				j.wantKeyBusy(true, "after the end of the lease")
+				finish(j)
+				j.wantKeyBusy(false, "after the end of the hold")
+			})
+		}
 	}
 }
 

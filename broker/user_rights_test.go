@@ -42,6 +42,7 @@ func TestSessionsBelongToUsers(t *testing.T) {
 			protocol.OpOutput:          &protocol.OutputRequest{Session: session.Session, Entries: []protocol.OutputEntry{{Receipt: receipt}}},
 			protocol.OpReportStalled:   &protocol.ReportStalledRequest{Session: session.Session},
 			protocol.OpReportRunning:   &protocol.ReportRunningRequest{Session: session.Session, Receipt: receipt},
+			protocol.OpHoldKey:         &protocol.HoldKeyRequest{Session: session.Session, Topic: "jobs"},
 			protocol.OpDeclareTasks:    &protocol.DeclareTasksRequest{Session: session.Session, Topic: "orders"},
 			protocol.OpDeclare:         &protocol.DeclareRequest{Session: session.Session, Group: "g", Topic: "jobs"},
 			protocol.OpProgress:        &protocol.ProgressRequest{Session: session.Session, Notes: make([]protocol.ProgressNote, 1)},

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"context"
 	"errors"
 	"time"
 
@@ -128,6 +129,21 @@ func (d *Delivery) unlessBatchContinues(err error) error {
 		return nil
 	}
 	return err
+}
+
+// holdKey implements deliveryInternals.HoldKey.
+func (d *Delivery) holdKey(ctx context.Context, length time.Duration) (time.Duration, error) {
+	d = d.held()
+	s := d.session
+	if !s.byKey.Load() {
+		return 0, nil
+	}
+	request, answer := &protocol.HoldKeyRequest{
+		Session: s.id, Token: d.Token, Queue: uint16(d.Queue), Offset: d.Offset, Topic: d.Topic,
+		ForMs: uint32(min(length.Milliseconds(), protocol.MaxInvisibleMs)),
+	}, new(protocol.HoldKeyAnswer)
+	err := s.client.admin(ctx, protocol.OpHoldKey, nil, request, answer)
+	return milliseconds(answer.HeldMs), err
 }
 
 // freeKey tells the broker that no handler runs on j any more, if its lease was revoked in a group with key rules. The

@@ -198,9 +198,10 @@ func (d deliveryInternals) FollowLastTries(isLastTry func() (isLast, ok bool)) {
 // the earliest. The zero time means never.
 func (d deliveryInternals) StallsAt(since time.Time) time.Time { return d.Owner.stallsAt(since) }
 
-// HoldsKey reports whether other jobs may be blocked by the job's order key, because its group has key rules.
-func (d deliveryInternals) HoldsKey() bool {
-	return d.Owner.session.byKey.Load() && d.Owner.OrderKey() != ""
+// HoldKey keeps the key of a cancelled job busy for length, or until its handler returns. It returns the time that the
+// broker has granted, which is 0 if the job counts against no key.
+func (d deliveryInternals) HoldKey(ctx context.Context, length time.Duration) (time.Duration, error) {
+	return d.Owner.holdKey(ctx, length)
 }
 
 // The remaining operations need no owner, so they work with a nil one.

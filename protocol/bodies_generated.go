@@ -1301,6 +1301,42 @@ func (m *HelloAnswer) Decode(b []byte) error {
 }
 
 // Append appends the encoded body to dst.
+func (m *HoldKeyAnswer) Append(dst []byte) []byte {
+	dst = appendU32(dst, m.HeldMs)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *HoldKeyAnswer) Decode(b []byte) error {
+	r := reader{b: b, body: "HOLD_KEY answer"}
+	m.HeldMs = r.u32("held ms")
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
+func (m *HoldKeyRequest) Append(dst []byte) []byte {
+	dst = appendU64(dst, m.Session)
+	dst = appendU64(dst, m.Token)
+	dst = appendU16(dst, m.Queue)
+	dst = appendU64(dst, m.Offset)
+	dst = appendU32(dst, m.ForMs)
+	dst = appendShort(dst, m.Topic)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *HoldKeyRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "HOLD_KEY request"}
+	m.Session = r.u64("session")
+	m.Token = r.u64("token")
+	m.Queue = r.u16("queue")
+	m.Offset = r.u64("offset")
+	m.ForMs = r.u32("for ms")
+	r.text("topic", MaxWireNameBytes, &m.Topic)
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
 func (m *JobWaited) Append(dst []byte) []byte {
 	dst = appendU64(dst, m.Session)
 	dst = appendU64(dst, m.Token)

@@ -87,6 +87,7 @@ const (
 	OpListOpen       Opcode = 0x62
 	OpChangeOpen     Opcode = 0x63
 	OpReportStalled  Opcode = 0x64
+	OpHoldKey        Opcode = 0x6a
 	OpShowTimeline   Opcode = 0x65
 	OpPeekDelayed    Opcode = 0x72
 	OpFail           Opcode = 0x5a

@@ -109,6 +109,7 @@ var opcodeTable = [256]opcodeRow{
 	OpJoinTopic:       {name: "JOIN_TOPIC", traits: writes | repeatable | ofSession | asksForWork},
 	OpGiveUpQueues:    {name: "GIVE_UP_QUEUES", traits: writes | keepsAlive},
 	OpReportStalled:   {name: "REPORT_STALLED", traits: ofSession | repeatable | unthrottled},
+	OpHoldKey:         {name: "HOLD_KEY", traits: writes | keepsAlive},
 	OpDeclareTasks:    {name: "DECLARE_TASKS", traits: ofSession | repeatable | unthrottled},
 	OpListBlockedKeys: {name: "LIST_BLOCKED_KEYS", traits: repeatable | lookup | listAnswer},
 	OpListTasks:       {name: "LIST_TASKS", traits: repeatable | lookup | listAnswer},

@@ -51,7 +51,7 @@ func TestRowsOfOpcodesAreConsistent(t *testing.T) {
 		OpRegister, OpUnregister, OpPop, OpAck, OpChangeInvisible, OpCheckpoint, OpJoinTopic, OpGiveUpQueues,
 		OpCommitOffset, OpFail, OpFinish, OpRetryDead, OpDropDead, OpChangeOpen, OpBeginBackup, OpStep, OpSignal,
 		OpStateRules, OpDeclare, OpHandBack, OpKeepFilter,
-		OpPutUniqueRules,
+		OpPutUniqueRules, OpHoldKey,
 		OpSetShards,
 	}
 	all := layouts(t)

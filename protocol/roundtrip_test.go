@@ -20,7 +20,7 @@ func bodies() []Body {
 		&RecallRequest{}, &RescheduleRequest{}, &DelayAnswer{}, &ListDelayedRequest{}, &ListDelayedAnswer{}, &ListBacklogRequest{}, &ListBacklogAnswer{},
 		&FindMessageRequest{}, &FindMessageAnswer{}, &ReportStalledRequest{}, &ReportStalledAnswer{},
 		&ListBlockedKeysRequest{}, &ListBlockedKeysAnswer{},
-		&PeekDelayedRequest{}, &PeekDelayedAnswer{},
+		&PeekDelayedRequest{}, &PeekDelayedAnswer{}, &HoldKeyRequest{}, &HoldKeyAnswer{},
 		&Schedule{}, &PutScheduleAnswer{}, &ListSchedulesRequest{}, &ListSchedulesAnswer{},
 		&ChangeScheduleRequest{}, &ChangeScheduleAnswer{},
 		&ShowTimelineRequest{}, &ShowTimelineAnswer{},

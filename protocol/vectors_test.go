@@ -306,6 +306,10 @@ func vectors() []vector {
 			Session: session, Jobs: []StalledJob{{Token: 5<<32 | 17, Queue: 5, Offset: 41, IdleMs: 601_500}},
 		}),
 		answer("REPORT_STALLED", OpReportStalled, &ReportStalledAnswer{Revoked: []uint16{0}}),
+		request("HOLD_KEY", OpHoldKey, &HoldKeyRequest{
+			Session: session, Token: 5<<32 | 17, Queue: 5, Offset: 41, ForMs: 315_000, Topic: "orders",
+		}),
+		answer("HOLD_KEY", OpHoldKey, &HoldKeyAnswer{HeldMs: 315_000}),
 		request("UNREGISTER", OpUnregister, &UnregisterRequest{Session: session}),
 		answer("UNREGISTER", OpUnregister, nil),
 		request("SEND", OpSend, &SendRequest{Topic: "orders", Queue: AnyQueue, ProducerID: 77, Sequence: 1001, Messages: [][]byte{vectorPayload(), wireMessage{property: "p"}.bytes()}}).with(FlagCreate, 0),

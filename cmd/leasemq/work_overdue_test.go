@@ -125,6 +125,22 @@ func TestWorkLimitsTheWaitForOtherJobs(t *testing.T) {
 	})
 }
 
+func TestWorkHoldsTheKeyOfAnOverdueJobBeyondItsLease(t *testing.T) {
+	t.Parallel()
+	w := newWorkTest(t, "--ordered", "--invisible", "3s")
+	o := newOverdueTest(w, client.Message{OrderKey: "chat"})
+	w.send(client.Message{OrderKey: "chat", Body: []byte("next")})
+	w.start("cat >>other; echo >>other")
+	w.await("the end of the cancelled job's lease", func() bool { return w.backlog().Leased == 1 })
+	w.sendText("without a key") // it is younger, so it runs first only if the key is busy
+	if got := w.awaitLines("other", 1); got[0] != "without a key" || len(got) > 1 {
+		t.Errorf("the other worker got %q", got)
+	}
+	o.wantFile("starts", "\n")
+	o.answer(`{"type":"fail","job":2}`)
+	w.await("the next job of the key", func() bool { return strings.Contains(w.file("other")+w.file("lines"), "next") })
+}
+
 // An overdue job that blocks an event loop makes the other jobs exceed their timeouts too.
 func TestWorkDoesNotChargeATimeoutBehindAnOverdueJob(t *testing.T) {
 	t.Parallel()

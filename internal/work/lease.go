@@ -16,15 +16,20 @@ import (
 type lease struct {
 	*client.Delivery
 	session       *client.Session
-	handlerCtx    context.Context // the consumer's, which no timeout of a task or step ends
-	outputRefused atomic.Bool     // the log has said so
-	steps         *jobSteps       // nil unless the process has declared steps for the job
+	handlerCtx    context.Context           // the consumer's, which no timeout of a task or step ends
+	outputRefused atomic.Bool               // the log has said so
+	keyHeldUntil  atomic.Pointer[time.Time] // nil until holdKey knows it; the zero time means that the job holds no key
+	steps         *jobSteps                 // nil unless the process has declared steps for the job
 }
 
-// end returns the time from which the broker may deliver the job again. Renewals and heartbeats move it.
+// end returns the time from which the broker may deliver the job again, or the next job of its key if it is cancelled.
+// Renewals and heartbeats move it.
 func (l *lease) end() time.Time {
 	deadline, sessionEnd := l.Deadline(), l.session.ExpiresAt()
-	if sessionEnd.Before(deadline) {
+	if until := l.keyHeldUntil.Load(); until != nil {
+		deadline = *until
+	}
+	if deadline.IsZero() || sessionEnd.Before(deadline) {
 		return sessionEnd
 	}
 	return deadline

@@ -9,9 +9,10 @@ import (
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 )
 
-// A job that ignores its cancel line for KillAfter is overdue. Only the end of its process stops it for certain, but that
-// also discards the work of the process's other jobs. After a cancellation or a timeout, no other worker can run the job,
-// so the process first finishes those jobs and takes no new ones. If the overdue job ends meanwhile, the process goes on.
+// A job that ignores its cancel line for KillAfter is overdue. Only the end of its process stops it for certain, but
+// that also discards the work of the process's other jobs. After a cancellation or a timeout, no other worker can run
+// the job, so the process first finishes those jobs and takes no new ones. If the overdue job ends meanwhile, the
+// process goes on.
 
 // stopJob asks the process to stop a job, and ends the process if the job is not finished in time.
 func (c *child) stopJob(number uint64, j *job, cause error, finished <-chan struct{}) {
@@ -30,6 +31,8 @@ func (c *child) stopJob(number uint64, j *job, cause error, finished <-chan stru
 	go func() {
 		if j.lease.endsBefore(finished) {
 			stopProcess(leaseEndsText, c.kill)
+		} else if j.lease.IsCancelled() {
+			c.holdKey(j.lease, finished)
 		}
 	}()
 	if closedWithin(finished, c.killAfter) || !c.mustStop(number) {
@@ -44,7 +47,8 @@ func (c *child) stopJob(number uint64, j *job, cause error, finished <-chan stru
 	}
 }
 
-// keepsOthersOut reports whether a job that is stopped for this cause may keep running, because no other worker gets it.
+// keepsOthersOut reports whether a job that is stopped for this cause may keep running, because no other worker gets
+// it.
 func keepsOthersOut(cause error) bool {
 	return isUnwanted(cause) || errors.Is(cause, errTimeout)
 }
@@ -62,8 +66,8 @@ func (c *child) mustStop(number uint64) bool {
 	return j != nil && !(j.batchContinues.Load() && j.lease.IsCancelled())
 }
 
-// awaitOtherJobs returns when an overdue job has ended, or when its process has to end. It reports whether the reason is
-// that the next job of its key is about to start.
+// awaitOtherJobs returns when an overdue job has ended, or when its process has to end. It reports whether the reason
+// is that the next job of its key is about to start.
 func (c *child) awaitOtherJobs(number uint64, j *job, finished <-chan struct{}) (isKeyEnding bool) {
 	l, log := j.lease, c.runner.Logger.With("message", j.lease.ID, "pid", c.pid())
 	if c.runner.MaxKillWait == 0 || !c.hasOtherWork() {
@@ -77,7 +81,7 @@ func (c *child) awaitOtherJobs(number uint64, j *job, finished <-chan struct{}) 
 		if left <= 0 || !c.hasOtherWork() || l.isLostAfterTimeout() {
 			return false
 		}
-		if l.IsCancelled() && clienthook.Of(l.Delivery).HoldsKey() {
+		if until := l.keyHeldUntil.Load(); l.IsCancelled() && (until == nil || !until.IsZero()) {
 			if left = min(left, time.Until(l.end())-killMargin); left <= 0 {
 				return true
 			}
@@ -90,6 +94,24 @@ func (c *child) awaitOtherJobs(number uint64, j *job, finished <-chan struct{}) 
 	return false
 }
 
+// holdKey keeps the key of a cancelled job busy for as long as its process can last. The lease cannot be renewed any
+// more.
+func (c *child) holdKey(l *lease, finished <-chan struct{}) {
+	const stepsToKill = 3 // the cancel line, SIGTERM, and a margin
+	if c.runner.MaxKillWait == 0 || closedWithin(finished, min(c.killAfter, time.Until(l.end()))/2) {
+		return
+	}
+	ctx, cancel := context.WithDeadline(context.Background(), l.end())
+	defer cancel()
+	asked := time.Now()
+	held, err := clienthook.Of(l.Delivery).HoldKey(ctx, c.runner.MaxKillWait+stepsToKill*c.killAfter)
+	if err == nil && held > 0 {
+		l.keyHeldUntil.Store(new(asked.Add(held)))
+	} else if err == nil || l.OrderKey() == "" {
+		l.keyHeldUntil.Store(new(time.Time))
+	}
+}
+
 // isLostAfterTimeout reports whether the consumer has since stopped the job for a cause that allows no wait. A shutdown
 // also stops the other jobs, which then end the wait when they have had their own time.
 func (l *lease) isLostAfterTimeout() bool {
@@ -97,7 +119,8 @@ func (l *lease) isLostAfterTimeout() bool {
 	return cause != nil && !isUnwanted(cause) && !errors.Is(cause, client.ErrShutdown)
 }
 
-// hasOtherWork reports whether the end of the process would interrupt a job that is still wanted, or still has time to stop.
+// hasOtherWork reports whether the end of the process would interrupt a job that is still wanted, or still has time to
+// stop.
 func (c *child) hasOtherWork() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -52,7 +52,8 @@ type Options struct {
 	Postpone time.Duration
 	// KillAfter is the time between the steps that stop a child: the cancel line, SIGTERM and SIGKILL.
 	KillAfter time.Duration
-	// MaxKillWait is how long SIGTERM then waits for the other jobs of a persistent child, after a cancellation or a timeout.
+	// MaxKillWait is how long SIGTERM then waits for the other jobs of a persistent child, after a cancellation or a
+	// timeout.
 	MaxKillWait time.Duration
 	// MaxJobs is the number of jobs after which a persistent child is replaced. MaxMemoryBytes is the resident memory of
 	// its process group above which it is replaced. 0 means no limit.
@@ -183,8 +184,8 @@ func (r *runner) fail(err error) {
 // handler is a client.Handler that also knows the session of its message.
 type handler func(context.Context, *lease) error
 
-// consume runs one consumer until ctx ends, or until c is retiring and its jobs have finished. If c is nil, each job gets
-// a process of its own. consume calls registered, unless that is nil, when the consumer has its first session.
+// consume runs one consumer until ctx ends, or until c is retiring and its jobs have finished. If c is nil, each job
+// gets a process of its own. consume calls registered, unless that is nil, when the consumer has its first session.
 func (r *runner) consume(ctx context.Context, s subscription, c *child, registered func()) {
 	var drain <-chan struct{}
 	h := handler(r.runOnce)

@@ -37,7 +37,7 @@ func TestEveryRequestIsAnActionOrNot(t *testing.T) {
 		protocol.OpFail, protocol.OpFinish, protocol.OpOutput, protocol.OpEndWait, protocol.OpStep, protocol.OpOpenWill, protocol.OpWill,
 		protocol.OpReportRunning, protocol.OpListRunning,
 		protocol.OpRegister, protocol.OpHeartbeat, protocol.OpUnregister, protocol.OpProgress, protocol.OpReportStalled, protocol.OpDeclareTasks,
-		protocol.OpJoinTopic, protocol.OpGiveUpQueues, protocol.OpPull, protocol.OpCommitOffset,
+		protocol.OpJoinTopic, protocol.OpGiveUpQueues, protocol.OpPull, protocol.OpCommitOffset, protocol.OpHoldKey,
 		protocol.OpDeclare, // the leader logs each change that follows from it
 	}
 	fr := openLoop(t).front

@@ -5,7 +5,7 @@
 // client has already stopped the handler. Every other end of a lease is a revocation and leaves a hold on the key
 // (internal/state/keytable/holds.go). The hold ends at the first of these events:
 //   - The holder answers: it acks or releases the message, although the broker refuses the request.
-//   - The lease would have expired. It can no longer be renewed.
+//   - The lease would have expired. It can no longer be renewed, but HOLD_KEY moves that time.
 //   - The session ends. A fenced session keeps its holds until it would have timed out.
 //   - One invisible time has passed, if the lease was taken from a handler that seems to hang, or from a client that
 //     stops its handler without answering.
@@ -150,14 +150,18 @@ func (kh *Holds) beginKeyHolds(holds []codec.KeyHold) {
 	if len(holds) == 0 {
 		return
 	}
-	if kh.Tx.Admit(node.NewState(2*len(holds)*codec.KeyHoldBytes+node.SmallRecordBytes)) != nil ||
-		!kh.appendKeyHolds(holds) {
+	if !kh.hasRoomFor(len(holds)) || !kh.appendKeyHolds(holds) {
 		leases := len(holds)
 		kh.Later(func() {
 			kh.Logger.Warn("the log has no room to hold the order keys of revoked leases: "+
 				"the next message of such a key may start before the previous handler has stopped", "leases", leases)
 		})
 	}
+}
+
+// hasRoomFor reports whether the disk has room for the beginning and the end of n holds.
+func (kh *Holds) hasRoomFor(n int) bool {
+	return kh.Tx.Admit(node.NewState(2*n*codec.KeyHoldBytes+node.SmallRecordBytes)) == nil
 }
 
 // End ends holds. If the log has no room, they stay until they expire.
