@@ -6,7 +6,6 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -18,7 +17,7 @@ func (kh *Holds) HoldKey(o *request.Request, r *protocol.HoldKeyRequest) {
 		return
 	}
 	g, _ := kh.State.Sessions.GroupByID(s.Group)
-	h, ok := kh.State.Leases.KeyHoldOf(&lease.Receipt{Session: s.ID, Token: r.Token, Queue: r.Queue, Offset: r.Offset})
+	h, ok := kh.State.Leases.Keys.KeyHoldOf(s.ID, r.Token, r.Queue, r.Offset)
 	if !ok {
 		sub, isFound := kh.Subscription(o, kh.State.Sessions.GroupName(s.Group), r.Topic)
 		if !isFound || !node.HasQueue(o, int(r.Queue), kh.State.Leases.Queues(sub.Slot)) {
