@@ -97,6 +97,32 @@ def test_the_process_is_replaced_when_only_the_stopped_job_remains(project, send
     assert project.notes() == ["start", "call other", "call stopped", "start", "next"]
 
 
+def test_a_greenlet_is_interrupted_and_the_others_go_on(project, sender):
+    pytest.importorskip("gevent")
+    project.write("""
+        import gevent.monkey; gevent.monkey.patch_all()
+        app.on_startup(lambda: note("start"))
+
+        @app.handler("t", group="g", concurrency=2)
+        def handle(job):
+            note("running")
+            try:
+                while not os.path.exists(job.text()):
+                    time.sleep(0.01)
+                raise leasemq.Duplicate
+            finally:
+                note(job.text())
+    """)
+    stopped, _ = sender.send("t", "stopped"), sender.send("t", "other")
+    worker = project.start("--kill-after", "100ms", "--until-empty")
+    project.notes(3)
+    sender.cancel(stopped)
+    project.notes(4)
+    (project.directory / "other").touch()
+    assert worker.wait(PATIENCE) == 0
+    assert project.notes() == ["start", "running", "running", "stopped", "other"]
+
+
 def test_jobs_that_wait_behind_a_stopped_batch_are_released(project, sender):
     project.write("""
         app.on_startup(lambda: note("start"))

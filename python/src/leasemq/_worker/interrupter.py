@@ -99,7 +99,8 @@ class Interrupter:
             if (tool := self._claim_tool()) is None:
                 return
             target = self._targets[attempt] = _Target(errorplace.package_of(attempt.user_function()))
-            sys.monitoring.set_events(tool, _EVENTS.PY_START | _EVENTS.RAISE)
+            # A global RAISE would crash CPython in a suspended greenlet, whose code it has not instrumented.
+            sys.monitoring.set_events(tool, _EVENTS.PY_START)
             if len(self._targets) > 1:
                 sys.monitoring.restart_events()  # a library of the earlier jobs may be this job's application
             call = attempt.call
@@ -109,7 +110,7 @@ class Interrupter:
                         self._points[code] = _Points(code)
                     if frame.f_lasti in self._points[code].last_calls:
                         target.last_calls[frame] = frame.f_lasti
-                    sys.monitoring.set_local_events(tool, code, _EVENTS.INSTRUCTION)
+                    sys.monitoring.set_local_events(tool, code, _EVENTS.INSTRUCTION | _EVENTS.RAISE)
 
     def remove(self, attempt: Attempt) -> None:
         if attempt not in self._targets:
