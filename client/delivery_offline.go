@@ -32,6 +32,8 @@ type offlineLease struct {
 // offlineSteps keeps the steps of a job in memory.
 type offlineSteps interface {
 	ListForHolder(name string) (JobSteps, clienthook.StepTries)
+	// Outputs returns the output of each of the listed steps.
+	Outputs([]Step) []protocol.StepOutput
 	Change([]stepChange) (results []protocol.StepResult, full bool, err error)
 }
 
@@ -53,7 +55,9 @@ func (l *offlineLease) listSteps(name string) (JobSteps, clienthook.StepTries) {
 	if l == nil {
 		return JobSteps{}, clienthook.StepTries{}
 	}
-	return l.steps.ListForHolder(name)
+	list, tries := l.steps.ListForHolder(name)
+	list.outputs = l.steps.Outputs(list.Steps)
+	return list, tries
 }
 
 func (l *offlineLease) saveCheckpoint(data []byte) {
@@ -180,10 +184,13 @@ func (d *Delivery) changeStepsOffline(changes []stepChange) (results []protocol.
 		return nil, false, err
 	}
 	if d.offline == nil {
-		return slices.Repeat([]protocol.StepResult{{State: protocol.StepDone, Added: true}}, len(changes)), false, nil
+		results = slices.Repeat([]protocol.StepResult{{State: protocol.StepDone, Added: true}}, len(changes))
+		d.noteSavedOutputs(changes, results)
+		return results, false, nil
 	}
-	if results, full, err = d.offline.steps.Change(changes); err == nil {
+	if results, full, err = d.offline.steps.Change(d.attachOutputs(changes, codec.MaxBody)); err == nil {
 		d.noteSteps(changes)
+		d.noteSavedOutputs(changes, results)
 	}
 	return results, full, err
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -20,8 +21,12 @@ import (
 // cutOffset. The broker refuses it, but counts it as progress and tells the readers about the cut.
 //
 // When the handler's side takes output back, the output gets a new revision, which the client sends from its first byte.
+// An entry without data at gapOffset, which the broker ignores, tells it that the output goes on but is incomplete.
 
-const cutOffset = MaxOutputBytes + 1
+const (
+	gapOffset = MaxOutputBytes
+	cutOffset = MaxOutputBytes + 1
+)
 
 // outputEvery is how long a session collects output between two requests.
 const outputEvery = 20 * time.Millisecond
@@ -33,10 +38,31 @@ const outputEvery = 20 * time.Millisecond
 // Output is not durable, so also pass whatever must arrive to SetResult. After an error, later calls fail too, so that
 // the output has no gap. The message can still be acked, and readers learn at once that the output is cut.
 //
+// What the function of a step emits is saved with the step, and is taken back if the function fails. If steps run at the
+// same time, each function must call Emit in its own goroutine. Once a job has run or replayed a function, a lack of room
+// is no error.
+//
 // Errors: ErrTooLarge if the attempt's output would exceed MaxOutputBytes (1 MiB); the status LIMIT_EXCEEDED if the
 // broker had no room for earlier output; ErrStale or another error of Session.Extend if the lease has ended;
 // ErrNotLeased in RunAssigned.
 func (d *Delivery) Emit(data []byte) error {
+	var find func() clienthook.Emitter
+	if r := d.reply.Load(); r != nil {
+		r.mu.Lock()
+		find = r.steps.findEmitter
+		r.mu.Unlock()
+	}
+	if find == nil {
+		return d.emit(clienthook.Emitter{}, data)
+	}
+	err := d.emit(find(), data)
+	if e, ok := errors.AsType[*StatusError](err); ok && (e.Status == StatusTooLarge || e.Status == StatusLimitExceeded) {
+		return nil
+	}
+	return err
+}
+
+func (d *Delivery) emit(by clienthook.Emitter, data []byte) error {
 	if d.turn != nil {
 		return notLeased(protocol.OpOutput)
 	}
@@ -44,22 +70,20 @@ func (d *Delivery) Emit(data []byte) error {
 		return nil
 	}
 	r := d.ensureReply()
-	tooLarge := r.addOutput(data)
+	tooLarge := r.addOutput(by, data)
 	return d.unlessBatchContinues(cmp.Or(tooLarge, d.publishOutput(r)))
 }
 
 // restartOutput takes back all output of this attempt. Its readers get Chunk.Restarted.
 func (d *Delivery) restartOutput() {
-	r := d.ensureReply()
-	r.mu.Lock()
-	hasOutput := r.produced > 0
-	if hasOutput {
+	d.changeOutput(func(r *reply) bool {
+		if r.produced == 0 {
+			return false
+		}
+		r.steps.unsaved, r.steps.refused = nil, nil
 		r.reviseOutput(nil, false)
-	}
-	r.mu.Unlock()
-	if hasOutput {
-		_ = d.publishOutput(r) // the next Emit reports an error
-	}
+		return true
+	})
 }
 
 // publishOutput has a change of the output sent. It follows the change, so that a reclaim in between sends that.
@@ -94,14 +118,22 @@ func (r *consumerRun) noteOutput(d *Delivery) (held *Delivery, reclaimable bool)
 	return j.lease, !j.completed && j.lost == nil && j.failedReclaim == nil
 }
 
-func (r *reply) addOutput(data []byte) error {
+func (r *reply) addOutput(by clienthook.Emitter, data []byte) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	return r.appendOutput(by, data)
+}
+
+// appendOutput needs r.mu.
+func (r *reply) appendOutput(by clienthook.Emitter, data []byte) error {
+	start := len(r.output)
 	if r.produced = min(r.produced+len(data), MaxOutputBytes+1); r.produced > MaxOutputBytes {
+		r.steps.note(by, start, start)
 		return &StatusError{Op: Op(protocol.OpOutput), Status: StatusTooLarge, Detail: MaxOutputBytes,
 			Message: fmt.Sprintf("the output of one attempt may have at most %d bytes", MaxOutputBytes)}
 	}
 	r.output = append(r.output, data...)
+	r.steps.note(by, start, len(r.output))
 	return nil
 }
 
@@ -111,6 +143,8 @@ func (r *reply) reviseOutput(output []byte, isCut bool) bool {
 	isPossible := r.revision < protocol.MaxOutputRevision
 	if isPossible {
 		r.output, r.produced, r.revision = output, len(output), r.revision+1
+	} else {
+		r.steps.refused = including(r.steps.refused, "")
 	}
 	if isCut || !isPossible {
 		r.produced = MaxOutputBytes + 1
@@ -120,15 +154,16 @@ func (r *reply) reviseOutput(output []byte, isCut bool) bool {
 
 // outputState is the output of a reply at one moment.
 type outputState struct {
-	data     []byte
-	revision uint32
-	isCut    bool
+	data         []byte
+	revision     uint32
+	isCut        bool
+	isIncomplete bool
 }
 
 func (r *reply) outputState() outputState {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return outputState{r.output, r.revision, r.produced > MaxOutputBytes}
+	return outputState{r.output, r.revision, r.produced > MaxOutputBytes, r.isIncomplete()}
 }
 
 // outputSender sends the output of a session's leases. Session.mu guards it. Its goroutine runs only while there is
@@ -160,6 +195,7 @@ type revisionStream struct {
 	noRoom    error // with isRefused: the refusal, if it was for lack of room
 	roomBytes int   // with isRefused: how many bytes the broker has accepted
 	isAsked   bool  // the broker has got an entry
+	toldGap   bool  // the entry at gapOffset was sent after the broker last lost output
 	marked    bool  // the marker was sent after the latest Emit, and after the broker last lost output
 	mayBeLost bool  // the broker has restarted, and must say how much it has before it gets the marker
 }
@@ -186,7 +222,7 @@ func (x *outputStream) needsMarker() bool { return !x.marked && (x.isRefused || 
 // isBehind reports whether the broker lacks a change of the output. It calls refresh.
 func (x *outputStream) isBehind() bool {
 	x.refresh()
-	return !x.isAsked || x.sent < len(x.output()) || x.needsMarker()
+	return !x.isAsked || x.sent < len(x.output()) || x.needsMarker() || x.isIncomplete && !x.toldGap
 }
 
 // nextEntry returns the entry for the next request, with at most room bytes of data.
@@ -198,6 +234,11 @@ func (x *outputStream) nextEntry(room int) protocol.OutputEntry {
 	if x.needsMarker() && len(data) == 0 && !x.mayBeLost {
 		x.marked = true
 		entry.Offset += cutOffset
+		return entry
+	}
+	if x.isIncomplete && !x.toldGap {
+		x.toldGap = true
+		entry.Offset += gapOffset
 		return entry
 	}
 	x.mayBeLost = false
@@ -221,6 +262,7 @@ func (x *outputStream) accept(entry *protocol.OutputEntry, r *protocol.OutputRes
 	}
 	lost = int(r.Length) < x.sent
 	x.sent, x.marked = min(int(r.Length), len(x.output())), x.marked && !lost
+	x.toldGap = x.toldGap && !lost
 	return lost
 }
 
@@ -294,7 +336,7 @@ func (s *Session) resendOutputs() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, x := range s.outputs.streams {
-		x.marked, x.mayBeLost = false, true
+		x.marked, x.toldGap, x.mayBeLost = false, false, true
 		s.queueOutput(x)
 	}
 }
@@ -304,7 +346,7 @@ func (s *Session) resendOutputs() {
 func (d *Delivery) inheritReply(former *Delivery) {
 	r := former.ensureReply()
 	d.reply.Store(r)
-	if now := r.outputState(); len(now.data) > 0 || now.isCut {
+	if now := r.outputState(); len(now.data) > 0 || now.isCut || now.isIncomplete {
 		_ = d.session.sendOutput(d, r) // the next Emit reports an error
 	}
 }
@@ -405,7 +447,7 @@ func (s *Session) noteOutputs(request *protocol.OutputRequest, streams []*output
 	for i, x := range streams {
 		switch {
 		case errors.Is(err, ErrStoreFailed), errors.Is(err, ErrDraining): // the broker's successor gets it
-			x.marked = false
+			x.marked, x.toldGap = false, false
 			s.queueOutput(x)
 			continue
 		case err != nil:

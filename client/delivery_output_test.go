@@ -3,14 +3,15 @@ package client
 import (
 	"testing"
 
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 func TestLostOutputIsSentAgainBeforeTheMarker(t *testing.T) {
 	for name, cut := range map[string]func(*outputStream){
-		"too large": func(x *outputStream) { _ = x.reply.addOutput(make([]byte, MaxOutputBytes)) },
+		"too large": func(x *outputStream) { _ = x.reply.addOutput(clienthook.Emitter{}, make([]byte, MaxOutputBytes)) },
 		"no room": func(x *outputStream) {
-			_ = x.reply.addOutput([]byte("refused"))
+			_ = x.reply.addOutput(clienthook.Emitter{}, []byte("refused"))
 			x.accept(new(x.nextEntry(100)), &protocol.OutputResult{Status: protocol.LimitExceeded, Length: 4})
 		},
 	} {
@@ -26,7 +27,7 @@ func TestLostOutputIsSentAgainBeforeTheMarker(t *testing.T) {
 					t.Fatal(x.err)
 				}
 			}
-			_ = x.reply.addOutput([]byte("kept"))
+			_ = x.reply.addOutput(clienthook.Emitter{}, []byte("kept"))
 			exchange(0, "kept", protocol.OK, 4)
 			cut(x)
 			exchange(cutOffset, "", protocol.TooLarge, 0) // the broker has restarted meanwhile

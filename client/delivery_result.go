@@ -28,6 +28,8 @@ type reply struct {
 	produced int    // the length of output, plus the bytes that Emit has refused
 	forced   error  // see Delivery.forceOutcome
 
+	steps stepOutputs
+
 	bodyHash        *[16]byte                // set by Delivery.borrowBody, or nil
 	isLastTry       func() (isLast, ok bool) // see deliveryInternals.FollowLastTries
 	excusedFailures atomic.Int32             // see clienthook.StepTries; it needs no lock
@@ -119,7 +121,7 @@ func (r *reply) isEmpty() bool {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.kind == protocol.ResultNone && r.produced == 0
+	return r.kind == protocol.ResultNone && r.produced == 0 && !r.isIncomplete()
 }
 
 // resultLimit returns the size of the largest result that the broker would store.
@@ -161,6 +163,9 @@ func finishEntries(entries []protocol.AckEntry, leases []*Delivery) []finishEntr
 		if r := leases[i].reply.Load(); r != nil {
 			r.mu.Lock()
 			x.ResultKind, x.Result, x.OutputBytes, x.origin = r.kind, r.result, uint32(r.produced), r.origin
+			if r.isIncomplete() {
+				x.OutputBytes = MaxOutputBytes + 1
+			}
 			r.mu.Unlock()
 		}
 	}

@@ -64,6 +64,8 @@ type JobSteps struct {
 	Full     bool // the job has reached its limit of steps or of saved bytes
 	Finished bool // the job has finished, and Steps are as they were then
 	Rewinds  int  // how many of Steps record a retry from a step
+
+	outputs []protocol.StepOutput // of each step, for the holder of the job; a broker of 0.12 lists none
 }
 
 // StepsOptions select the steps for Client.ListSteps.
@@ -119,6 +121,9 @@ func (d *Delivery) listSteps(ctx context.Context, name string) (list JobSteps, t
 			MaxValueBytes: protocol.MaxStepValueBytes, Receipt: held.Receipt,
 		})
 	}
+	if err == nil {
+		d.noteStoredOutputs(list.Steps, list.outputs, name == "")
+	}
 	if name == "" && tries.Excused > 0 {
 		d.ensureReply().excusedFailures.Store(int32(tries.Excused))
 	}
@@ -151,6 +156,7 @@ func (c *Client) listSteps(ctx context.Context, r *protocol.ListStepsRequest) (l
 
 func (list *JobSteps) addPage(a *protocol.ListStepsAnswer) {
 	list.Full, list.Finished, list.Steps = a.Full, a.Finished, slices.Grow(list.Steps, len(a.Rows))
+	list.outputs = append(list.outputs, a.Outputs...)
 	for i := range a.Rows {
 		s := stepOf(&a.Rows[i])
 		if i < len(a.Details) {
@@ -199,6 +205,7 @@ func (d *Delivery) changeSteps(ctx context.Context, changes []stepChange) (resul
 		return nil, false, err
 	}
 	s := held.session
+	changes = d.attachOutputs(changes, s.client.link.limits.Load().body)
 	entries, err := s.client.stepEntries(d, changes)
 	if d.beginAcksForSave(s) {
 		defer s.client.link.wakeWriter()
@@ -211,8 +218,8 @@ func (d *Delivery) changeSteps(ctx context.Context, changes []stepChange) (resul
 			}
 		}
 		var a protocol.StepAnswer
-		err = s.client.link.roundTrip(ctx, protocol.OpStep, protocol.FlagCreate,
-			&protocol.StepRequest{Session: s.id, Entries: entries[:n], Receipt: held.Receipt}, &a)
+		request := &protocol.StepRequest{Session: s.id, Entries: entries[:n], Receipt: held.Receipt}
+		err = s.askForSteps(ctx, request, changes[0].Output, &a)
 		if err == nil && len(a.Results) != n {
 			err = fmt.Errorf("leasemq: invalid answer from the broker: %d results for %d entries", len(a.Results), n)
 		}
@@ -228,6 +235,7 @@ func (d *Delivery) changeSteps(ctx context.Context, changes []stepChange) (resul
 		d.run.noteOutput(d) // it restarts ProgressTimeout, and keeps the handler's note
 	}
 	d.noteSteps(changes)
+	d.noteSavedOutputs(changes, results)
 	return results, full, nil
 }
 

@@ -169,6 +169,8 @@ func (d deliveryInternals) BorrowBody() ([]byte, error) { return d.Owner.borrowB
 
 func (d deliveryInternals) ForceOutcome(err error) { d.Owner.forceOutcome(err) }
 
+func (d deliveryInternals) StepOutput() stepOutputInternals { return stepOutputInternals{d.Owner} }
+
 func (d deliveryInternals) RestartOutput() { d.Owner.restartOutput() }
 
 func (d deliveryInternals) DiscardResult(reason string) { d.Owner.discardResult(reason) }

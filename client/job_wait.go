@@ -66,8 +66,8 @@ type JobEnd struct {
 	Error string
 	// Traceback is that of the last attempt of a dead job, if it has one (see TracedError). Only Wait sets it.
 	Traceback string
-	// OutputIncomplete reports that Follow or InspectJob could not get all output of the last attempt. Output is not
-	// durable, and is freed a minute after its attempt has ended.
+	// OutputIncomplete reports that Follow or InspectJob could not get all output of the last attempt, which includes that
+	// of the job's saved steps. Output is freed a minute after the job has ended.
 	OutputIncomplete bool
 
 	// EndedAt is when the job ended. Ran and ConsumerID are the duration and the worker of its last attempt. Each is the

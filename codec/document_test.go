@@ -134,6 +134,7 @@ var documented = []struct {
 	{name: "row 116, FLAGGED_STEP", value: FlaggedStepRow{}},
 	{name: "row 153, JOB_TRIES", value: JobTriesRow{}},
 	{name: "row 156, STEP_TRIES", value: StepTriesRow{}},
+	{name: "row 155, STEP_OUTPUT", value: StepOutputRow{}},
 	{name: "row 117, FINISHED_JOB", value: FinishedJobRow{}},
 	{name: "row 118, FINISHED_STEP", value: FinishedStepRow{}},
 	{name: "row 29, FORMER_TOPIC", value: FormerTopicRow{}},
@@ -171,6 +172,9 @@ func layoutLines(t reflect.Type) (lines []string) {
 				}
 				if f.Name == "Origin" { // it is absent if it is empty
 					kind = "short? "
+				}
+				if f.Name == "Output" {
+					lines[len(lines)-1], kind = "u8? output state", "list? "
 				}
 				lines = append(lines, kind+name)
 			case reflect.Struct:

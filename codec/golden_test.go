@@ -333,6 +333,8 @@ func vectors() []vector {
 		}),
 		stateVector("STEPS_EXPIRE", &StepsExpire{UntilMs: 1}),
 		stateVector("RESET that keeps suspended jobs", &Reset{Sub: 1, Queues: []NewStart{{2, 3}}, KeepSuspended: true}),
+		stateVector("row STEP_OUTPUT", &StepOutputRow{Bytes: 7}),
+		stateVector("STEP with output", &Step{Op: StepAdd, Kind: 1, Name: []byte("n"), Value: Blob("v"), OutputState: 1, Output: Blob("out")}),
 		stateVector("row FLAGGED_STEP", &FlaggedStepRow{StepRow: StepRow{Kind: 3, Hash: 2, Position: 3}, Flags: 4, SignalHash: 6}),
 		stateVector("row JOB_TRIES", &JobTriesRow{Token: 7, Excused: 2}),
 		stateVector("row STEP_TRIES", &StepTriesRow{Failures: 2, Awaited: true}),

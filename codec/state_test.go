@@ -67,6 +67,7 @@ func stateRecords() []stateRecord {
 		new(Site), new(OtherSites),
 		new(UniqueRule), new(TaskGroups), new(KeyTagRow), new(KeyClassRow), new(TakenKeyRow), new(KeyRecordRow), new(StepsExpire), new(FlaggedStepRow), new(FinishedJobRow), new(FinishedStepRow),
 		new(JobTriesRow), new(StepTriesRow),
+		new(StepOutputRow),
 		new(TracedAttempts), new(TracedHistory), new(PastAttemptsRow), new(RetriedRow), new(CheckpointSumsRow),
 		new(TooLate), new(Result), new(ResultsRow),
 		new(CursorRow), new(MessageRow), new(MemoryRow), new(UnseenRow), new(SettledRow), new(EndingsRow), new(PopMarkRow),
@@ -132,6 +133,9 @@ func TestEveryTruncatedStateIsRefused(t *testing.T) {
 			for range 10 {
 				m := like(kind)
 				randomState(r, m)
+				if s, ok := m.(*Step); ok { // a STEP may end before its output
+					s.OutputState, s.Output = 0, nil
+				}
 				b := m.Append(nil)
 				for n := range b {
 					if err := like(kind).Decode(b[:n]); !errors.Is(err, ErrFields) {

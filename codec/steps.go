@@ -123,9 +123,13 @@ type Step struct {
 
 	Name, Key []byte
 	Value     Blob
+
+	// OutputState is a protocol.StepOutputState. Unless it is 0, it needs StepOutputFormat, as Output does.
+	OutputState uint8
+	Output      Blob
 }
 
-// StepFieldBytes is the length of the payload of a STEP record without its name, key and value.
+// StepFieldBytes is the length of the payload of a STEP record without its name, key, value and output.
 const StepFieldBytes = 118
 
 // Type returns TypeStep.
@@ -139,10 +143,10 @@ func (r *Step) Append(dst []byte) []byte {
 	}
 	dst = append(r.Child.append(dst), r.Ending, byte(r.ResultKind))
 	dst = appendShort(appendShort(le.AppendUint64(le.AppendUint64(dst, r.From), r.FromResult), r.Name), r.Key)
-	return append(le.AppendUint32(dst, uint32(len(r.Value))), r.Value...)
+	return r.appendOutput(append(le.AppendUint32(dst, uint32(len(r.Value))), r.Value...))
 }
 
-// Decode reads a payload, into which Name, Key and Value then point. It returns ErrFields if the payload is malformed.
+// Decode reads a payload, into which the slices then point. It returns ErrFields if the payload is malformed.
 func (r *Step) Decode(b []byte) error {
 	f := fields{b: b}
 	r.Op, r.Kind, r.Job = StepOp(f.u8()), f.u8(), f.jobPlace()
@@ -151,7 +155,7 @@ func (r *Step) Decode(b []byte) error {
 	r.Child, r.Ending, r.ResultKind = f.childPlace(), f.u8(), ResultKind(f.u8())
 	r.From, r.FromResult, r.Name, r.Key = f.u64(), f.u64(), f.short(), f.short()
 	r.Value = f.take(f.count(1))
-	return f.end()
+	return r.decodeOutput(&f)
 }
 
 // StepsEnd is the payload of a STEPS_END record. The awaited children of Jobs that have no outcome yet stay without a

@@ -2933,10 +2933,19 @@ func (m *ListStepsAnswer) Append(dst []byte) []byte {
 		dst = append(dst, x.Failures)
 		dst = appendU64(dst, x.RetryInMs)
 	}
-	if m.Excused == 0 {
+	if m.Excused == 0 && len(m.Outputs) == 0 {
 		return dst
 	}
 	dst = append(dst, m.Excused)
+	if len(m.Outputs) == 0 {
+		return dst
+	}
+	dst = appendCount(dst, len(m.Outputs))
+	for i := range m.Outputs {
+		x := &m.Outputs[i]
+		dst = append(dst, uint8(x.State))
+		dst = appendLong(dst, x.Data)
+	}
 	return dst
 }
 
@@ -3012,8 +3021,22 @@ func (m *ListStepsAnswer) Decode(b []byte) error {
 		m.Excused = 0
 	} else {
 		m.Excused = r.u8("excused")
-		if m.Excused == 0 {
+		if m.Excused == 0 && len(r.b) == 0 {
 			r.fail(Invalid, "excused", 0, "is present but zero")
+		}
+	}
+	if len(r.b) == 0 {
+		m.Outputs = m.Outputs[:0]
+	} else {
+		m.Outputs = resize(m.Outputs, r.count("outputs", 5, MaxStepEntries))
+		for i := range m.Outputs {
+			r.entry("outputs", i)
+			x := &m.Outputs[i]
+			x.State = StepOutputState(r.u8("state"))
+			x.Data = r.long("data")
+		}
+		if len(m.Outputs) == 0 {
+			r.fail(Invalid, "outputs", 0, "is present but empty")
 		}
 	}
 	return r.done()
@@ -5116,6 +5139,15 @@ func (m *StepRequest) Append(dst []byte) []byte {
 		dst = appendLong(dst, x.Data)
 	}
 	dst = appendShort(dst, m.Receipt)
+	if len(m.Outputs) == 0 {
+		return dst
+	}
+	dst = appendCount(dst, len(m.Outputs))
+	for i := range m.Outputs {
+		x := &m.Outputs[i]
+		dst = append(dst, uint8(x.State))
+		dst = appendLong(dst, x.Data)
+	}
 	return dst
 }
 
@@ -5136,6 +5168,20 @@ func (m *StepRequest) Decode(b []byte) error {
 	}
 	r.list = ""
 	m.Receipt = r.short("receipt")
+	if len(r.b) == 0 {
+		m.Outputs = m.Outputs[:0]
+	} else {
+		m.Outputs = resize(m.Outputs, r.count("outputs", 5, MaxStepEntries))
+		for i := range m.Outputs {
+			r.entry("outputs", i)
+			x := &m.Outputs[i]
+			x.State = StepOutputState(r.u8("state"))
+			x.Data = r.long("data")
+		}
+		if len(m.Outputs) == 0 {
+			r.fail(Invalid, "outputs", 0, "is present but empty")
+		}
+	}
 	return r.done()
 }
 

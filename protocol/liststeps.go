@@ -20,7 +20,8 @@ type ListStepsRequest struct {
 	// Forgotten selects instead what a retry from the step Name would forget. It needs FeatureStepRecovery.
 	Forgotten bool
 	// WithTries asks for ListStepsAnswer.Tries, and for the failures that are not final even with a Receipt. It needs version 3.
-	// A request with a Receipt is refused without it if the job awaits several steps.
+	// A request with a Receipt is refused without it if the job awaits several steps. With a Receipt, it also asks for
+	// ListStepsAnswer.Outputs, which the holder must emit again.
 	WithTries bool
 }
 
@@ -38,7 +39,8 @@ func (m *ListStepsRequest) WithTriesBytes() int {
 // ListStepsAnswer is a page of steps. A job that has finished has none, except with FeatureStepRecovery.
 //
 //wire:layout "LIST_STEPS answer" Full Bytes Next Rows:max=MaxStepEntries Details:max=MaxStepEntries,optional
-//wire:layout Finished:placeholder Tries:max=MaxStepEntries,optional Excused:optional
+//wire:layout Finished:placeholder Tries:max=MaxStepEntries,optional Excused:placeholder
+//wire:layout Outputs:max=MaxStepEntries,optional
 type ListStepsAnswer struct {
 	Full  bool   // as in StepAnswer
 	Bytes uint64 // what counts for MaxJobStepBytes
@@ -50,6 +52,8 @@ type ListStepsAnswer struct {
 
 	Tries   []StepTries // one for each row; only for WithTries, and once the log has format version 16
 	Excused uint8       // how many of the job's failures were failed tries of its steps; only after Tries
+
+	Outputs []StepOutput // one for each row; only with Tries, for a request with a Receipt
 }
 
 // StepTries completes a StepRow. It is zero unless ScheduleRetry has counted the failure of that step.

@@ -145,7 +145,7 @@ func randomiseRecords(rng *rand.Rand, m any) {
 			m.Finished, m.Tries = false, nil
 		}
 		if len(m.Tries) == 0 {
-			m.Excused = 0
+			m.Excused, m.Outputs = 0, nil
 		}
 	case *LeaseRow:
 		m.Receipt = countingBytes(byte(rng.Uint32()), ReceiptBytes)

@@ -1,6 +1,7 @@
 package protocol
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"unicode/utf8"
@@ -151,11 +152,12 @@ func (op StepOp) takesKey() bool {
 // StepRequest changes the steps of a leased job. The broker decides the entries in order. If it refuses one, it refuses
 // the request, and the earlier entries stay in effect.
 //
-//wire:layout "STEP request" Session Entries:max=MaxStepEntries Receipt
+//wire:layout "STEP request" Session Entries:max=MaxStepEntries Receipt Outputs:max=MaxStepEntries,optional
 type StepRequest struct {
 	Session uint64
 	Entries []StepEntry // 1 to MaxStepEntries
 	Receipt []byte
+	Outputs []StepOutput // none, or one for each entry; needs version 3
 }
 
 // StepEntry is one operation on a step. StepOp says which fields it uses.
@@ -199,7 +201,7 @@ func (m *StepRequest) Validate() error {
 	if len(m.Entries) > MaxStepEntries {
 		return checkEntries(len(m.Entries), MaxStepEntries)
 	}
-	return checkBatchData(len(m.Entries), total)
+	return cmp.Or(checkBatchData(len(m.Entries), total), m.validateOutputs())
 }
 
 // Validate checks the operation, the name and the limits of an entry. It does not check the message of a child.

@@ -100,7 +100,7 @@ func words(name string) string {
 }
 
 func describe(b *strings.Builder, name string, v reflect.Value) {
-	if (name == "origin" || name == "origins" || name == "tries") && v.Len() == 0 { // the body ends before the field
+	if (name == "origin" || name == "origins" || name == "tries" || name == "outputs") && v.Len() == 0 { // the body ends before the field
 		return
 	}
 	if bytes, ok := v.Interface().([]byte); ok {
@@ -674,6 +674,14 @@ func vectors() []vector {
 			Rows:    []StepRow{{Kind: StepRun, State: StepFailed, Name: "charge", AddedMs: 1000, Ms: 12}},
 			Details: []StepDetail{{EndedMs: 1000}}, Tries: []StepTries{{2, 8000}}, Excused: 2,
 		}).of("STEP_RECOVERY").of("tries").of("excused failures"),
+		request("STEP", OpStep, &StepRequest{
+			Session: session, Receipt: make([]byte, ReceiptBytes), Entries: []StepEntry{{Op: SaveValue, Name: "say", Data: []byte("1")}},
+			Outputs: []StepOutput{{State: StepOutputWhole, Data: []byte("Paris.")}},
+		}).of("output"),
+		answer("LIST_STEPS", OpListSteps, &ListStepsAnswer{
+			Rows:    []StepRow{{Kind: StepRun, State: StepDone, Name: "say", HasValue: true, ValueBytes: 1, Value: []byte("1")}},
+			Details: []StepDetail{{}}, Tries: []StepTries{{}}, Outputs: []StepOutput{{State: StepOutputWhole, Data: []byte("Paris.")}},
+		}).of("output"),
 		request("RESUME_JOB", OpResumeJob, &ResumeJobRequest{
 			Group: "tasks", Topic: "tasks", Queue: 3, Offset: 17, MessageID: [16]byte{5, 8: 64}, FromStep: "reserve",
 		}),

@@ -40,6 +40,8 @@ func (g *generator) function(mayFailOnce bool) code {
 	name, kind := g.name(), g.IntN(8)
 	return func(ctx context.Context, t *trial) (string, error) {
 		return step.Run(ctx, name, func(context.Context) (string, error) {
+			t.emit(name, "a")
+			defer t.emit(name, "b")
 			switch calls := t.call(name); {
 			case kind == 0:
 				return "", client.ErrReject(name)
@@ -61,12 +63,13 @@ func (g *generator) code(depth int, maySleep bool) code {
 		}
 		return g.function(true)
 	case kind <= 3:
-		first, second := g.code(depth-1, maySleep), g.code(depth-1, maySleep)
+		first, second, outside := g.code(depth-1, maySleep), g.code(depth-1, maySleep), "after "+g.name()
 		return func(ctx context.Context, t *trial) (string, error) {
 			a, err := first(ctx, t)
 			if err != nil {
 				return a, err
 			}
+			t.emit(outside, "c")
 			b, err := second(ctx, t)
 			return a + ", " + b, err
 		}
@@ -122,6 +125,7 @@ func inGoroutines(parts ...code) code {
 type trial struct {
 	*testing.T
 	*memsteps.Store
+	delivery *client.Delivery
 
 	mu       sync.Mutex
 	timing   *rand.Rand
@@ -186,6 +190,7 @@ func (t *trial) run(job code) map[string]string {
 	}
 	h := step.Handler(func(ctx context.Context, d *client.Delivery) error {
 		d.LimitRetries(2)
+		t.delivery = d
 		value, err := job(ctx, t)
 		if end = fmt.Sprint(value, " ", err); failure(err) != nil {
 			return nil
@@ -208,6 +213,7 @@ func (t *trial) run(job code) map[string]string {
 			for _, s := range t.List("").Steps {
 				state[s.Name] = fmt.Sprintf("%s %s %s", s.Kind, s.State, s.Value)
 			}
+			t.addOutput(state, r.Output)
 			return state
 		default:
 			t.Fatalf("the job is %s: %v", outcome, r.Err)

@@ -86,17 +86,22 @@ var (
 // that if the function uses the job's context instead of its own. Otherwise it returns handleName in the handler's
 // goroutine, callBranchName in a branch of Parallel, and any other name in a goroutine that the job's code has started.
 func markedCaller() string {
+	for frames := callerFrames(); ; {
+		if f, more := frames.Next(); f.Function == callFunctionName || f.Function == callBranchName || f.Function == handleName || !more {
+			return f.Function
+		}
+	}
+}
+
+// callerFrames returns the stack of this goroutine, innermost frame first.
+func callerFrames() *runtime.Frames {
 	callers := make([]uintptr, 64)
 	n := runtime.Callers(0, callers)
 	for n == len(callers) {
 		callers = make([]uintptr, 4*n)
 		n = runtime.Callers(0, callers)
 	}
-	for frames := runtime.CallersFrames(callers[:n]); ; {
-		if f, more := frames.Next(); f.Function == callFunctionName || f.Function == callBranchName || f.Function == handleName || !more {
-			return f.Function
-		}
-	}
+	return runtime.CallersFrames(callers[:n])
 }
 
 // Run returns the value that is saved under name. If there is none, it calls f and saves its value, as durably as an ack.
@@ -149,6 +154,7 @@ func run[T any](ctx context.Context, name string, f func(context.Context) (T, er
 	if part := taskjson.UnsavablePart(reflect.TypeFor[T]()); part != nil {
 		return zero, a.Reject("step %q: JSON cannot hold a %v: read it inside the function, and return its data", name, part)
 	}
+	a.FollowOutput(inspectCaller)
 	text, saved, err := a.BeginRun(name)
 	if err == nil && !saved {
 		text, err = runAndSave(ctx, a, name, f, s)
@@ -175,7 +181,7 @@ func runAndSave[T any](ctx context.Context, a *attempt.Call, name string, f func
 	try := attempt.FailedTry{SavesFailure: true, Retries: s.retries, HadNoTime: ctx.Err() == context.DeadlineExceeded}
 	wasCancelled := a.RunFunction(s.retries, func(ctx context.Context) {
 		ctx, began := context.WithValue(ctx, runningKey{}, name), time.Now()
-		call := func() { callFunction(func() { value, try.Err = f(ctx) }) }
+		call := func() { callMarked(a.Mark(), func() { value, try.Err = f(ctx) }) }
 		if s.timeout > 0 {
 			var release context.CancelFunc
 			ctx, release = context.WithDeadline(ctx, began.Add(s.timeout))

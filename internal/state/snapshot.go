@@ -294,7 +294,7 @@ func (l *Loader) loadRow(kind codec.RowKind, b []byte) error {
 	case codec.RowShare, codec.RowMember:
 		return l.assigned.Row(kind, b)
 	case codec.RowStepJob, codec.RowStep, codec.RowStepChild, codec.RowFlaggedStep, codec.RowFinishedJob, codec.RowFinishedStep,
-		codec.RowJobTries, codec.RowStepTries:
+		codec.RowJobTries, codec.RowStepTries, codec.RowStepOutput:
 		return l.steps.Row(kind, b)
 	case codec.RowUsers, codec.RowUser:
 		return l.st.Users.Load(kind, b)

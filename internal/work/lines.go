@@ -139,6 +139,9 @@ type report struct {
 	IgnoreRetries  bool             `json:"ignore_retries"`
 	Note           string           `json:"note"`
 	BatchContinues bool             `json:"batch_continues"`
+	Step           anyText          `json:"step"`
+	PossibleSteps  anyText          `json:"possible_steps"`
+	StepOutput     anyText          `json:"step_output"`
 	Restart        anyText          `json:"restart"`
 	Data           string           `json:"data"`
 	DataBase64     []byte           `json:"data_base64"`

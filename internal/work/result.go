@@ -2,6 +2,7 @@ package work
 
 import (
 	"encoding/base64"
+	"encoding/json"
 	"fmt"
 	"io"
 	"os"
@@ -46,7 +47,15 @@ func (r *runner) emit(l *lease, line *report) {
 	if line.longData { // the client must see the excess, to refuse later output and to tell the readers
 		data = make([]byte, client.MaxOutputBytes+1)
 	}
-	if err := l.Emit(data); err != nil && !l.outputRefused.Swap(true) {
+	var by clienthook.Emitter
+	if l.steps != nil && l.steps.namesOutput {
+		by.Step = string(line.Step)
+		if line.PossibleSteps != nil {
+			_ = json.Unmarshal(line.PossibleSteps, &by.Candidates) // any other value is ignored
+		}
+	}
+	err := clienthook.Of(l.Delivery).StepOutput().Emit(by, l.steps != nil && !l.steps.namesOutput, data)
+	if err != nil && !l.outputRefused.Swap(true) {
 		r.Logger.Warn("the rest of a job's output is dropped", "message", l.ID, "error", err)
 	}
 }

@@ -21,6 +21,7 @@ type stepTags struct {
 	all         bool
 	tags        []string
 	hasRecovery bool // the ready line has step_recovery
+	namesOutput bool // the ready line has step_output
 }
 
 // UnmarshalJSON ignores any other value, for the reason given at anyText.
@@ -54,6 +55,7 @@ func (r *runner) withSteps(h handler, declared stepTags) handler {
 		ctx, cancel := context.WithCancelCause(ctx)
 		defer cancel(nil)
 		l.steps = newJobSteps(a, l.Delivery)
+		l.steps.namesOutput = declared.namesOutput
 		l.steps.lastErrorType = func(step string) (string, error) { return r.lastErrorType(ctx, l, step) }
 		l.steps.timers.ctx, l.steps.timers.cancel = ctx, cancel
 		l.steps.timers.shouldStopWaiting = func(began time.Time, late *stepLine) bool {
@@ -111,6 +113,7 @@ type jobSteps struct {
 	timers   stepTimers
 
 	lastErrorType func(step string) (string, error)
+	namesOutput   bool // the process says which step its output belongs to
 	// yields says that the process has reported postpone without a delay, which lets the suspension of a branch apply.
 	yields bool
 

@@ -67,7 +67,7 @@ func (r *runner) supervise(index int) {
 func (r *runner) runPersistent(index int) lifetime {
 	p, err := r.start([]string{
 		workEnvPrefix + "PROTOCOL=1",
-		workEnvPrefix + "FEATURES=rules,retire,result,output,fail_delay,priorities,schedules,retries,tasks,timeouts,last_attempt,stack,steps,step_recovery,step_branches,step_parallel,unique_until,unique_rules,output_restart",
+		workEnvPrefix + "FEATURES=rules,retire,result,output,fail_delay,priorities,schedules,retries,tasks,timeouts,last_attempt,stack,steps,step_recovery,step_branches,step_parallel,unique_until,unique_rules,output_restart,step_output",
 		workEnvPrefix + "INDEX=" + strconv.Itoa(index),
 	}, nil)
 	if err != nil {
@@ -144,7 +144,10 @@ func (r *runner) subscriptionsOf(ready *report) ([]subscription, error) {
 		if s.Rules == nil {
 			s.Rules = ready.Rules
 		}
-		s.Steps = stepTags{s.Steps.all || ready.Steps.all, slices.Concat(s.Steps.tags, ready.Steps.tags), string(ready.StepRecovery) == "true"}
+		s.Steps = stepTags{
+			s.Steps.all || ready.Steps.all, slices.Concat(s.Steps.tags, ready.Steps.tags),
+			string(ready.StepRecovery) == "true", string(ready.StepOutput) == "true",
+		}
 		if s.Topic == "" || s.Group == "" {
 			return nil, errors.New("it names no topic and group, so --topic and --group are required")
 		}

@@ -61,6 +61,7 @@ type row struct {
 	client.Step
 	deadline time.Duration // 0: none
 	children []*row
+	output   protocol.StepOutput
 }
 
 // New returns a store without steps.
@@ -217,6 +218,7 @@ func (s *Store) add(key rowKey, x plumbing.StepChange) (r *row, err error) {
 		}
 	}
 	r = s.insert(key, x.Value)
+	r.output = x.Output
 	r.ID, r.Key, r.Duration, r.KeepOpen = id, x.Key, x.Duration, x.Op == protocol.AwaitSignalKeepOpen
 	if x.Op == protocol.SaveFailure {
 		r.State, r.HasValue = client.StepClosed, false

@@ -78,6 +78,7 @@ func newRows() map[codec.RowKind]row {
 		codec.RowSingleSend:      new(codec.SingleSendRow),
 		codec.RowUniqueJob:       new(codec.UniqueJobRow),
 		codec.RowFormerTopic:     new(codec.FormerTopicRow),
+		codec.RowStepOutput:      new(codec.StepOutputRow),
 		codec.RowStepJob:         new(codec.StepJobRow),
 		codec.RowStep:            new(codec.StepRow),
 		codec.RowStepChild:       new(codec.StepChildRow),

@@ -49,7 +49,7 @@ func (t *Table) add(r *codec.Step, position uint64) {
 	}
 	s := step{
 		job: j, hash: r.Hash, kind: kind, position: position, valueBytes: uint32(len(r.Value)), ms: r.Ms, deadlineMs: r.DeadlineMs,
-		flags: flagsOfOp[r.Op],
+		flags: flagsOfOp[r.Op], outputBytes: uint32(len(r.Output)),
 	}
 	if kind == protocol.StepWait || kind == protocol.StepSignal {
 		s.signalHash = r.GatherHash

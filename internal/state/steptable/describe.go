@@ -150,6 +150,7 @@ func (s *Step) IsNote() bool { return s.Kind == protocol.StepRun && s.State == p
 func (t *Table) records(i uint32) Records {
 	s := t.steps.Rows.At(i)
 	r := Records{Job: t.jobs.Rows.At(s.job).place(), Hash: s.hash, Position: s.position, Bytes: stepRecordBytes + int(s.valueBytes)}
+	r.Bytes += int(s.outputBytes)
 	if s.kind == protocol.StepChild {
 		c := t.children.Rows.At(s.link)
 		r.Result, r.Bytes = c.result, r.Bytes+int(c.resultBytes)

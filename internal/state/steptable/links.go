@@ -131,6 +131,7 @@ func (t *Table) countStep(s *step, n int) {
 		j.recovery += uint16(n)
 	}
 	t.logBytes += int64(n*stepRecordBytes + bytes)
+	t.countOutput(s, n)
 }
 
 func (t *Table) addChild(c child) {

@@ -66,6 +66,9 @@ func (v *View) Rows(emit func(kind codec.RowKind, row []byte) error) (err error)
 			} else {
 				write(codec.RowFlaggedStep, &codec.FlaggedStepRow{StepRow: row, Flags: uint8(s.flags), SignalHash: s.signalHash})
 			}
+			if s.outputBytes > 0 {
+				write(codec.RowStepOutput, &codec.StepOutputRow{Bytes: s.outputBytes})
+			}
 			if hasChild(s.kind) {
 				write(codec.RowStepChild, v.childRow(s.link))
 			} else if s.failures != 0 || s.isAwaited {
@@ -97,7 +100,8 @@ func (v *View) childRow(i uint32) *codec.StepChildRow {
 // RowBytes returns an upper bound of the size of the table's snapshot rows. It takes constant time.
 func (t *Table) RowBytes() int64 {
 	return int64(t.jobs.Rows.Len())*jobRowBytes + int64(t.steps.Rows.Len())*stepRowBytes + int64(t.children.Rows.Len())*childRowBytes +
-		int64(len(t.finished.queue))*finishedJobRowBytes + int64(t.finished.steps)*finishedStepRowBytes
+		int64(len(t.finished.queue))*finishedJobRowBytes + int64(t.finished.steps)*finishedStepRowBytes +
+		int64(t.numOutputs)*outputRowBytes
 }
 
 // A row begins a block if the previous row is of another kind.
@@ -142,6 +146,8 @@ func (l *Loader) Row(kind codec.RowKind, b []byte) error {
 		}
 		l.t.finished.add(j)
 		return nil
+	case codec.RowStepOutput:
+		return l.output(b)
 	case codec.RowFinishedStep:
 		return l.finishedStep(b)
 	}

@@ -40,6 +40,7 @@ type job struct {
 	first, last uint32 // its steps, in the order in which they were added
 	awaited     uint32 // the latest step that it has waited for, or 0
 	signalBytes uint32
+	outputBytes uint32
 	steps       uint16 // without awaited children and signals
 	children    uint16
 	signals     uint16
@@ -66,6 +67,8 @@ type step struct {
 	flags      stepFlags
 	failures   uint8 // the failed tries of a function whose next try is due at deadlineMs
 	isAwaited  bool  // see awaits.go
+
+	outputBytes uint32
 }
 
 // stepFlags qualify a step. The numbers are part of the format of snapshots.
@@ -173,6 +176,7 @@ type Table struct {
 	abandoned       int
 	pending         int
 	logBytes        int64
+	numOutputs      int // the steps that have output
 
 	// OnChange, if not nil, is called while a record is applied, with each entry that Check should look at afterwards.
 	OnChange func(Entry)

@@ -29,7 +29,8 @@ func (r *Reader) readResult(position uint64, result *codec.ResultCopy) error {
 
 // maxValueRecordBytes is an upper bound of the size of a record that holds a result or the value of a step.
 const maxValueRecordBytes = codec.HeaderBytes + protocol.MaxResultBytes +
-	max(codec.MaxResultCopyFieldBytes, codec.StepFieldBytes+2*protocol.MaxFieldBytes)
+	max(codec.MaxResultCopyFieldBytes,
+		codec.StepFieldBytes+2*protocol.MaxFieldBytes+codec.StepOutputFieldBytes+protocol.MaxOutputBytes)
 
 // readWithValue reads and verifies a record that may hold a result or the value of a step.
 func (r *Reader) readWithValue(position uint64) (h codec.Header, payload []byte, err error) {

@@ -71,7 +71,7 @@ func (c *copier) moveSomeSteps(reader *history.Reader, list []steptable.Records)
 		}
 		if step.From != 0 {
 			copies = append(copies, step)
-			bytes += codec.Padded(codec.HeaderBytes + codec.StepFieldBytes + len(step.Name) + len(step.Key) + len(step.Value))
+			bytes += codec.Padded(codec.HeaderBytes + step.Bytes())
 		}
 	}
 	return list, c.ifCurrent(func(tx *journal.Tx) error {

@@ -17,6 +17,13 @@ type StepChange[Message any] struct {
 	// InheritPriority gives Child the job's priority instead of the normal one, unless it has an order key or its topic has
 	// no priorities.
 	InheritPriority bool
+	Output          protocol.StepOutput // package client sets it for protocol.SaveValue
+}
+
+// Emitter says which step has emitted some output. It is zero for the code outside steps.
+type Emitter struct {
+	Step       string
+	Candidates []string // the running functions, if it is unknown whether one of them is the emitter
 }
 
 // StepTries completes the list of steps that the holder of a job gets.

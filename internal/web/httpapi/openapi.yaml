@@ -321,7 +321,7 @@ paths:
         the group. The data of each event is one line of JSON.
 
         - `output` has the next part of the output (`OutputEvent`). A UTF-8 character is never split.
-        - `restart` means that a new attempt has started, so discard the earlier output. Its data is `{}`.
+        - `restart` means that the output starts again, as after a failure, so discard the earlier output. Its data is `{}`.
         - `cut` means that the attempt has produced more than the broker keeps, so its output ends here. Its data is `{}`.
         - `end` says how the job has ended, and has its result (`EndEvent`). A request that resumes after it gets
           204, which stops an `EventSource`.
@@ -1081,7 +1081,7 @@ components:
         ended_at: {type: string, format: date-time, description: "When the job ended, if the broker knows."}
         ran_s: {type: number, description: "The duration of its last attempt in seconds, if the broker knows."}
         ran_on: {type: string, description: "The consumer id of that attempt, if the broker knows."}
-        output_incomplete: {type: boolean, description: The broker no longer had all of the output.}
+        output_incomplete: {type: boolean, description: Some of the output is missing.}
 
     StepList:
       type: object

@@ -57,6 +57,8 @@ type Attempt struct {
 	// jobsRetries keeps the job's limit on retries once the retry of a step has lifted it.
 	jobsRetries atomic.Pointer[int]
 
+	followsOutput sync.Once
+
 	mu       sync.Mutex
 	changed  sync.Cond // running, waiting, Branch.numCalls or finished has changed, or ctx has ended
 	loaded   bool
@@ -135,7 +137,8 @@ func (a *Attempt) Warn(message string, args ...any) {
 
 // Finish returns the error that decides the outcome of the attempt, given the one that the job's code has returned. If
 // the code has succeeded, it has handled the failures of its steps, which therefore become final.
-func (a *Attempt) Finish(err error) error {
+func (a *Attempt) Finish(err error) (outcome error) {
+	defer func() { a.finishOutput(outcome) }()
 	a.entering.Lock()
 	defer a.entering.Unlock()
 	a.mu.Lock()

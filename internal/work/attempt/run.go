@@ -57,6 +57,9 @@ func (b *Branch) beginRun(name string, hasStarted bool) (value []byte, saved boo
 	if err != nil {
 		return nil, false, err
 	}
+	if s != nil {
+		clienthook.Of(b.d).StepOutput().Replay(name)
+	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	switch isDue := b.tries.reach(name); {
@@ -114,6 +117,7 @@ func (b *Branch) Save(name string, value []byte, ran time.Duration) ([]byte, err
 	if err != nil {
 		return nil, err
 	}
+	clienthook.Of(b.d).StepOutput().Replay(name)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.resultOf(s)
@@ -141,6 +145,7 @@ func (e *retryingError) Unwrap() []error { return []error{e.error, ErrRetrying} 
 // Fail ends a step whose function has failed. It returns a *RunError after the last try, and pauses the branch after any
 // other. For a plain step it returns nil, and Proceed may save the failure.
 func (b *Branch) Fail(name string, try FailedTry) error {
+	clienthook.Of(b.d).StepOutput().Drop(name)
 	a, jobsRetries := b.Attempt, b.retriesOrDefault(nil)
 	f := &failure{step: name, kind: unsavedRun, err: try.Err, endedAt: time.Now()}
 	f.wasLastTry = isRejection(try.Err) || try.SavesFailure && a.IsLastTry(name, try.Retries) || !try.SavesFailure && a.d.IsLastAttempt()
@@ -207,6 +212,7 @@ func (a *Attempt) retryHint(retries *int) string {
 // AbandonRun ends a step whose function was interrupted, or whose saved value the caller has stopped waiting for. Its name
 // can be used again.
 func (a *Attempt) AbandonRun(name string) {
+	clienthook.Of(a.d).StepOutput().Drop(name)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.endRun(name, false)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/text/repair"
 	"github.com/leasemq/leasemq/protocol"
@@ -104,9 +105,9 @@ func (b *Branch) Send(name string, child Child) (client.MessageID, error) {
 // maxListedBytes is the size of the largest value that ListSaved returns.
 const maxListedBytes = 1024
 
-// ListSaved returns steps that are done and have a small value, so that the caller can replay them by itself: runs and
-// sleeps, and with ReportsFailures also waits, sends, and the only child of a gather, if it has the empty key. It returns
-// each step only once.
+// ListSaved returns steps that are done and have a small value, so that the caller can replay them by itself: sleeps
+// and runs without output, and with ReportsFailures also waits, sends, and the only child of a gather, if it has the
+// empty key. It returns each step only once.
 func (a *Attempt) ListSaved() (list []client.Step, err error) {
 	a.entering.Lock()
 	defer a.entering.Unlock()
@@ -121,7 +122,8 @@ func (a *Attempt) ListSaved() (list []client.Step, err error) {
 			x = only
 		}
 		hasListedKind := x.Kind == client.StepRun || x.Kind == client.StepSleep || a.ReportsFailures && x.Kind != client.StepGather
-		if hasListedKind && x.State == client.StepDone && len(x.Value) <= maxListedBytes {
+		if hasListedKind && x.State == client.StepDone && len(x.Value) <= maxListedBytes &&
+			!clienthook.Of(a.d).StepOutput().NeedsReplay(name) {
 			list, a.replayed[name] = append(list, *x), s
 			delete(a.saved, name)
 		}

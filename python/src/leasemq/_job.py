@@ -143,7 +143,8 @@ class Job:
     def emit(self, output: str | bytes) -> None:
         """Appends to the attempt's live output, without waiting. Raises Cancelled if the job has to stop.
 
-        Sender.follow reads the output. It is not durable, and what exceeds 1 MiB is dropped.
+        Sender.follow reads the output. What exceeds 1 MiB is dropped. What the function of a step emits is saved with
+        the step, and is taken back if the function fails. Other output is not durable.
         """
         if not isinstance(output, str | bytes | bytearray | memoryview):
             raise TypeError(f"output must be a str or bytes, not {type(output).__name__}")

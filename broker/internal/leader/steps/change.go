@@ -28,6 +28,7 @@ type entry struct {
 	kind             protocol.StepKind
 	hash, gatherHash uint64
 	message          send.Child
+	output           protocol.StepOutput
 }
 
 // kindOfOp has the kind of the step that each operation concerns.
@@ -58,6 +59,9 @@ func (ss *Steps) Read(body []byte, features uint64) (*Request, error) {
 	for i := range r.entries {
 		x := &r.entries[i]
 		x.StepEntry = &r.Entries[i]
+		if len(r.Outputs) > 0 {
+			x.output = r.Outputs[i]
+		}
 		x.kind = kindOfOp[x.Op]
 		x.hash = steptable.Hash(x.kind, x.Name, x.Key)
 		switch {
@@ -111,6 +115,9 @@ func LogBytes(body []byte) int {
 // Change decides a STEP. The caller has checked that held is the receipt of the job's current lease.
 func (ss *Steps) Change(o *request.Request, r *Request, held *lease.Receipt, backOff BackOff) {
 	c := change{Steps: ss, o: o, held: held, backOff: backOff, job: jobOf(held), nowMs: ss.DelayNowMs()}
+	if len(r.Outputs) > 0 && o.Version < 3 && o.Refused(errOutputNeedsVersion) {
+		return
+	}
 	answer := protocol.StepAnswer{Results: make([]protocol.StepResult, len(r.entries))}
 	ss.EntriesHandled += len(r.entries)
 	defer ss.watchEndings()
@@ -240,7 +247,7 @@ func (c *change) add(x *entry) error {
 		rec.DeadlineMs = c.nowMs + int64(x.Ms)
 	}
 	rec.Ms = int64(x.Ms)
-	c.Tx.Append(rec)
+	c.appendWithOutput(x, rec)
 	c.Stats.StepsAdded.Add(1)
 	return nil
 }

@@ -29,6 +29,9 @@ type page struct {
 	hasRecovery bool // the client has protocol.FeatureStepRecovery
 	withTries   bool
 	finished    bool
+
+	withOutput bool
+	hasEmitted bool // the job is known to have had output
 }
 
 // source says where the rest of a row is.
@@ -67,6 +70,7 @@ func (ss *Steps) List(o *request.Request, r *protocol.ListStepsRequest) {
 		forHolder: len(r.Receipt) > 0, hasRecovery: hasRecovery(o.Features),
 		withTries: r.WithTries && hasRecovery(o.Features) && ss.Journal.Format() >= triesFormat,
 	}
+	p.prepareOutputs(r, job)
 	nowMs, bytes := ss.DelayNowMs(), 0
 	visit := func(s *steptable.Step) bool {
 		size := s.Bytes + s.Signal.Bytes // the whole records are read, even if the value is cut
@@ -178,6 +182,7 @@ func (p *page) fill() (protocol.Body, error) {
 // fillRow completes a row and from.endedMs. It returns an error only if the step may be readable later.
 func (p *page) fillRow(row *protocol.StepRow, from *source) error {
 	rec, err := p.read(from.Records)
+	p.addOutput(row, &rec)
 	row.Name, row.Key, row.Ms, row.Value = string(rec.Name), string(rec.Key), uint64(rec.Ms), rec.Value
 	if rec.AddedMs != 0 {
 		row.AddedMs = uint64(p.Delay.ShownMs(rec.AddedMs))

@@ -22,7 +22,8 @@ import (
 
 // Leader is what steps need from the other subjects of the leader.
 type Leader struct {
-	Sender *send.Sender
+	Sender  *send.Sender
+	Outputs LiveOutputs
 	// Cancel cancels distinct messages of the subscription in a slot, and notifies their holders.
 	Cancel func(sub uint32, messages []codec.HeldMessage, topic string)
 	// EndMissed makes a job that has missed its start deadline a dead letter.

@@ -316,7 +316,14 @@ func (ws *Waits) describe(w *wait, d *draft, sub *lease.Sub, out *output, nowMs 
 	if !w.args.Follow {
 		return
 	}
-	d.addOutput(out, l.Token)
+	token, job := l.Token, codec.JobPlace{Sub: sub.ID, Queue: w.found.Queue, Offset: w.found.Offset}
+	switch hasEnded := d.State == protocol.JobEnded; {
+	case hasEnded && out != nil:
+		ws.outputs.dropInherited(out)
+	case !hasEnded && ws.State.Steps.OutputBytes(job) > 0:
+		token = 0 // the reader keeps its text until the next attempt has sent its own
+	}
+	d.addOutput(out, token)
 	// Only an ack records how much output an attempt had.
 	if d.State == protocol.JobEnded && d.Ending != protocol.EndingDone && out == nil && l.Attempts > 0 && l.Token <= ws.outputs.lostToken {
 		d.OutputIncomplete = true
@@ -332,19 +339,20 @@ func (ws *Waits) ranAgain(w *wait, sub *lease.Sub, l *lease.Look) bool {
 
 // addOutput adds the output beyond the reader's place, which is in d. token is the job's latest fencing token, or 0.
 func (d *draft) addOutput(out *output, token uint64) {
-	d.startAttempt(token)
-	if out != nil && d.Token != out.stream && !isLater(d.Token, out.token) {
+	if out == nil || out.token < token {
+		d.startAttempt(token)
+	} else if d.Token != out.stream && !isLater(d.Token, out.token) {
 		d.Token, d.Offset = out.stream, 0
 	}
 	if out == nil || out.stream != d.Token {
-		d.OutputIncomplete = d.State == protocol.JobEnded && d.Offset > 0
+		d.OutputIncomplete = d.State == protocol.JobEnded && (d.Offset > 0 || out != nil && out.saved > 0)
 		return
 	}
 	d.outputToken, d.OutputCut = out.token, out.cut
 	if int(d.Offset) < len(out.data) {
 		d.Output = out.data[d.Offset:] // the bytes never change, so a worker can read them without the lock
 	}
-	d.OutputIncomplete = d.State == protocol.JobEnded && int(d.Offset)+len(d.Output) != out.produced
+	d.OutputIncomplete = d.State == protocol.JobEnded && int(d.Offset)+len(d.Output) != out.wholeLength()
 }
 
 // startAttempt moves the reader to the start of an attempt's output, if that attempt is newer than the reader's.

@@ -1,6 +1,7 @@
 package waits
 
 import (
+	"bytes"
 	"container/list"
 
 	"github.com/leasemq/leasemq/broker/internal/node"
@@ -24,6 +25,9 @@ type outputKey struct {
 }
 
 // output is what the latest attempt at a job has emitted.
+//
+// If the job's steps have saved output, a new attempt emits that again. It therefore inherits the stream of the previous
+// attempt, and its readers start again only if it sends other bytes, or ends with fewer.
 type output struct {
 	outputKey
 	queue  uint16
@@ -34,6 +38,10 @@ type output struct {
 	// stream is the token that readers see. The data of a stream only grows.
 	stream uint64
 	data   []byte
+	// numInherited is how many bytes at the end of data the attempt has not sent itself.
+	numInherited int
+	// saved is how much output the job's steps hold.
+	saved int
 
 	// produced is how many bytes the handler is known to have produced, including those that were refused.
 	produced int
@@ -43,6 +51,16 @@ type output struct {
 	ended   bool
 	dueMs   int64 // when it is checked, or when it is freed if it has ended
 	element *list.Element
+}
+
+// length returns how many bytes the attempt has sent.
+func (o *output) length() int { return len(o.data) - o.numInherited }
+
+// wholeLength returns how many bytes a reader must have when the job has ended.
+func (o *output) wholeLength() int { return max(o.produced, o.saved) }
+
+func (o *output) place() codec.JobPlace {
+	return codec.JobPlace{Sub: o.sub, Queue: o.queue, Offset: o.offset}
 }
 
 func (o *output) bytes() int { return outputOverheadBytes + cap(o.data) }
@@ -57,14 +75,19 @@ type outputs struct {
 }
 
 // open returns the output of the lease of r, and replaces that of an earlier attempt. It returns nil if there is no
-// room for a new output within limit bytes.
-func (s *outputs) open(r *lease.Receipt, nowMs int64, limit int) *output {
+// room for a new output within limit bytes. saved is how much output the job's steps hold.
+func (s *outputs) open(r *lease.Receipt, saved int, nowMs int64, limit int) *output {
 	key := outputKey{r.Sub, r.ID}
 	o := s.byJob[key]
 	if o != nil && o.token == r.Token {
 		if o.ended { // a lease whose grant a crash has lost looks ended
 			s.enlist(o, false, nowMs)
 		}
+		return o
+	}
+	if o != nil && saved > 0 && !o.cut {
+		o.token, o.revision, o.numInherited, o.produced, o.saved = r.Token, 0, len(o.data), 0, saved
+		s.enlist(o, false, nowMs)
 		return o
 	}
 	if o != nil {
@@ -74,7 +97,7 @@ func (s *outputs) open(r *lease.Receipt, nowMs int64, limit int) *output {
 		s.lostToken = max(s.lostToken, r.Token)
 		return nil
 	}
-	o = &output{outputKey: key, queue: r.Queue, offset: r.Offset, token: r.Token, stream: r.Token}
+	o = &output{outputKey: key, queue: r.Queue, offset: r.Offset, token: r.Token, stream: r.Token, saved: saved}
 	s.byJob[key] = o
 	s.bytes += o.bytes()
 	s.enlist(o, false, nowMs)
@@ -83,6 +106,11 @@ func (s *outputs) open(r *lease.Receipt, nowMs int64, limit int) *output {
 
 // add appends data to o, and reports whether there was room for it within limit bytes.
 func (s *outputs) add(o *output, data []byte, limit int) bool {
+	if n := min(o.numInherited, len(data)); bytes.HasPrefix(o.data[o.length():], data[:n]) {
+		o.numInherited, data = o.numInherited-n, data[n:]
+	} else {
+		s.restart(o, o.length())
+	}
 	if need := len(o.data) + len(data); need > cap(o.data) {
 		size := min(max(need, 2*cap(o.data)), protocol.MaxOutputBytes)
 		if !s.makeRoom(size-cap(o.data), limit) {
@@ -98,8 +126,15 @@ func (s *outputs) add(o *output, data []byte, limit int) bool {
 // restart begins a new stream with the first n bytes of o, so that its readers start again.
 func (s *outputs) restart(o *output, n int) {
 	s.bytes -= o.bytes()
-	o.stream, o.data = streamOf(o.token, o.revision), append([]byte(nil), o.data[:n]...)
+	o.stream, o.data, o.numInherited = streamOf(o.token, o.revision), append([]byte(nil), o.data[:n]...), 0
 	s.bytes += o.bytes()
+}
+
+// dropInherited removes the bytes that the attempt of o has not sent itself, because it sends no more.
+func (s *outputs) dropInherited(o *output) {
+	if o.numInherited > 0 {
+		s.restart(o, o.length())
+	}
 }
 
 // leaseBits is how many bits of a stream's token are those of its lease. The revision changes the bits above them.
@@ -147,7 +182,7 @@ func (s *outputs) free(o *output) {
 }
 
 // freeDue checks and frees the outputs that are due, and reports whether more are due.
-func (s *outputs) freeDue(nowMs int64, isLeased func(*output) bool) (more bool) {
+func (s *outputs) freeDue(nowMs int64, isLeased, willContinue func(*output) bool) (more bool) {
 	due := func(l *list.List) *output {
 		if first := l.Front(); first != nil && first.Value.(*output).dueMs <= nowMs {
 			return first.Value.(*output)
@@ -155,7 +190,9 @@ func (s *outputs) freeDue(nowMs int64, isLeased func(*output) bool) (more bool) 
 		return nil
 	}
 	for range node.EntriesPerHold {
-		if o := due(&s.ended); o != nil {
+		if o := due(&s.ended); o != nil && willContinue(o) {
+			s.enlist(o, true, nowMs)
+		} else if o != nil {
 			s.free(o)
 		} else if o := due(&s.running); o != nil {
 			s.enlist(o, !isLeased(o), nowMs)
@@ -176,10 +213,41 @@ func (ws *Waits) isLeased(o *output) bool {
 	return ok && granted.Token == o.token
 }
 
+// willContinue reports whether a later attempt will inherit o, which is then kept for as long as there is room.
+func (ws *Waits) willContinue(o *output) bool {
+	return o.saved > 0 && ws.State.Steps.IsOpen(o.place())
+}
+
+// openOutput returns the output of the lease of r, or nil if there is no room for it.
+func (ws *Waits) openOutput(r *lease.Receipt) *output {
+	saved := ws.State.Steps.OutputBytes(codec.JobPlace{Sub: r.Sub, Queue: r.Queue, Offset: r.Offset})
+	return ws.outputs.open(r, saved, ws.Lease.Now(), ws.Limits.OutputBytes)
+}
+
+// HasOutput reports whether the broker knows of output of any attempt at a job.
+func (ws *Waits) HasOutput(sub uint32, id codec.MessageID) bool {
+	o := ws.outputs.byJob[outputKey{sub, id}]
+	return o != nil && (o.produced > 0 || len(o.data) > 0)
+}
+
+// NoteSavedOutput notes that a step with output was saved under the lease of r.
+func (ws *Waits) NoteSavedOutput(r *lease.Receipt) {
+	if o := ws.openOutput(r); o != nil {
+		o.saved = ws.State.Steps.OutputBytes(o.place())
+	}
+}
+
+// NoteMissingOutput makes the output of the lease of r incomplete, without cutting it.
+func (ws *Waits) NoteMissingOutput(r *lease.Receipt) {
+	if o := ws.openOutput(r); o != nil {
+		o.produced = protocol.MaxOutputBytes + 1
+	}
+}
+
 // AddOutput adds an entry of an OUTPUT request to the output of the lease of r, which must be current. version
 // is that of the connection.
 func (ws *Waits) AddOutput(r *lease.Receipt, x *protocol.OutputEntry, version uint8) protocol.OutputResult {
-	o := ws.outputs.open(r, ws.Lease.Now(), ws.Limits.OutputBytes)
+	o := ws.openOutput(r)
 	if o == nil {
 		return ws.refuseOutput(protocol.LimitExceeded, 0)
 	}
@@ -196,7 +264,7 @@ func (ws *Waits) AddOutput(r *lease.Receipt, x *protocol.OutputEntry, version ui
 		ws.wakeJob(jobKey{r.Sub, r.Queue, r.Offset}, true)
 	}
 	offset := int(x.Offset - revision<<protocol.OutputRevisionShift)
-	has, end := len(o.data), offset+len(x.Data)
+	has, end := o.length(), offset+len(x.Data)
 	o.produced = max(o.produced, end)
 	switch {
 	case end > protocol.MaxOutputBytes:
@@ -207,7 +275,7 @@ func (ws *Waits) AddOutput(r *lease.Receipt, x *protocol.OutputEntry, version ui
 	default:
 		ws.wakeJob(jobKey{r.Sub, r.Queue, r.Offset}, true)
 	}
-	return protocol.OutputResult{Length: uint32(len(o.data))}
+	return protocol.OutputResult{Length: uint32(o.length())}
 }
 
 // cutOutput refuses more output for o, and tells its readers. A client repeats a refused entry to report progress.
@@ -216,6 +284,7 @@ func (ws *Waits) cutOutput(o *output, status protocol.Status) protocol.OutputRes
 		return protocol.OutputResult{Status: status, Length: uint32(len(o.data))}
 	}
 	o.cut = true
+	ws.outputs.dropInherited(o)
 	ws.wakeJob(jobKey{o.sub, o.queue, o.offset}, true)
 	return ws.refuseOutput(status, len(o.data))
 }
@@ -232,10 +301,13 @@ func (ws *Waits) refuseOutput(status protocol.Status, length int) protocol.Outpu
 // outputBytes. Once the output is freed, only a reader that has exactly that length counts as complete.
 func (ws *Waits) OutputBytesToRecord(r *lease.Receipt, outputBytes uint32) uint32 {
 	o := ws.outputs.byJob[outputKey{r.Sub, r.ID}]
-	if o != nil && o.token == r.Token && o.revision > 0 && outputBytes > 0 { // a replaced output may have had that length
+	switch {
+	case o == nil || o.token != r.Token:
+		return outputBytes
+	case o.revision > 0 && outputBytes > 0: // a replaced output may have had that length
 		return protocol.MaxOutputBytes + 1
 	}
-	return outputBytes
+	return max(outputBytes, uint32(o.wholeLength()))
 }
 
 // EndAttempt notes that the lease of r was acked after its handler had produced outputBytes of output. lostResult says
@@ -248,9 +320,8 @@ func (ws *Waits) EndAttempt(r *lease.Receipt, outputBytes uint32, lostResult boo
 	if outputBytes == 0 {
 		return
 	}
-	nowMs := ws.Lease.Now()
-	if o := ws.outputs.open(r, nowMs, ws.Limits.OutputBytes); o != nil {
+	if o := ws.openOutput(r); o != nil {
 		o.produced = max(o.produced, int(outputBytes))
-		ws.outputs.enlist(o, true, nowMs)
+		ws.outputs.enlist(o, true, ws.Lease.Now())
 	}
 }

@@ -369,7 +369,7 @@ func (ws *Waits) Tick(nowMs int64) (more bool) {
 		}
 	}
 	more = ws.wheel.Advance(nowMs, node.EntriesPerHold, func(timer uint32) { ws.wake(ws.byTimer[timer]) })
-	return ws.outputs.freeDue(nowMs, ws.isLeased) || more
+	return ws.outputs.freeDue(nowMs, ws.isLeased, ws.willContinue) || more
 }
 
 // AddStats adds the metrics of waits and output.

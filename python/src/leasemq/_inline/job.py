@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from datetime import UTC, datetime
 from typing import Any
@@ -16,6 +16,7 @@ from .._sender import jobwire
 from .._sender.jobwire import JobRef, WaitAnswer
 from .._steps import Line
 from .._worker.call import Attempt
+from .._worker.channel import MAX_OUTPUT_BYTES
 from .brokerwire import WaitRequest
 from .output import InlineOutput
 from .steps import Family, InlineSteps
@@ -116,12 +117,22 @@ class InlineJob:
         return {"id": self.id, "state": state, "data_base64": base64.b64encode(self._result)}
 
     def request_step(self, line: Line, on_reply: Callable[[Line], None] | None, parts: list[bytes]) -> None:
-        self.steps.request(line, on_reply, parts)
+        def deliver(reply: Line) -> None:
+            if line["op"] == "begin" and "saved" in reply:
+                self.output.replay(line["name"])
+            if on_reply:
+                on_reply(reply)
+
+        if line["op"] == "save":
+            self.output.save(line["name"])
+        elif line["op"] in ("fail", "abandon") and self.state == "leased":
+            self.output.drop(line["name"])
+        self.steps.request(line, deliver, parts)
 
     def start(self) -> Attempt:
         assert self.subscription and isinstance(self.message.body, bytes)
         self.state, self._progress = "leased", ""
-        self.output.restart()
+        self.output.begin_attempt()
         self.attempts += 1
         self.steps.begin_attempt()
         self.attempt_over = Future()
@@ -141,8 +152,9 @@ class InlineJob:
 
     def answer(self, request: WaitRequest | None = None) -> WaitAnswer:
         follow = request is not None and request.follow
-        offset = request.offset if request and follow and request.token == self.output.token else 0
-        cut = follow and self.output.is_cut
+        token, output = self.output.read()
+        offset = request.offset if request and follow and request.token == token else 0
+        cut = follow and len(output) > MAX_OUTPUT_BYTES
         return WaitAnswer(
             JobRef(jobwire.parse_id(self.id), topic=self.topic, group=self.group),
             self.state,
@@ -150,17 +162,19 @@ class InlineJob:
             self.attempts - self._suspensions,
             {"leased": self._progress, "suspended": self.steps.awaited}.get(self.state, ""),
             self._error if self.state in ("dead", "cancelled") else "",
-            self.output.token,
+            token,
             offset,
-            self.output.read(offset) if follow else b"",
-            cut,
+            output[offset:MAX_OUTPUT_BYTES] if follow else b"",
+            cut or (follow and self.output.is_incomplete),
             self._result_kind,
             self._result,
             cut,
         )
 
-    def write_output(self, number: int, data: bytes) -> None:
-        self.output.add(data)
+    def write_output(self, number: int, data: bytes, steps: Sequence[str], is_unsure: bool) -> None:
+        if is_unsure:
+            self.output.unsure.update(steps)
+        self.output.add(data, steps[0] if steps and not is_unsure else "")
 
     def restart_output(self, number: int) -> None:
         self.output.restart()
@@ -184,6 +198,7 @@ class InlineJob:
         if line["type"] == "stack":  # it serves a handler that never reports its outcome
             return
         if self.state == "leased":
+            self.output.end_attempt()
             self._apply_outcome(line)
         self.attempt = None
         self.steps.follow_state()

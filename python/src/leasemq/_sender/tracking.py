@@ -192,7 +192,7 @@ def follow(job: JobRef, end_by: float, patience: float) -> Steps[Chunk]:
     if answer.output_incomplete:
         raise OutputLost(
             f"the job {format_id(answer.job.id)} is done, but some of its output is missing: the output exceeded a"
-            " limit, or the broker no longer has it"
+            " limit, the broker no longer has it, or a step was saved without it"
         )
 
 

@@ -24,10 +24,10 @@ from .._app import AroundHook, Subscription
 from .._definition import CannotRun, bind
 from .._errors import Cancelled, Duplicate, Postpone, Reject, Retry
 from .._green import current_greenlet
-from .._job import CopiedLink, Job, Link
+from .._job import CopiedLink, Job, Link, running_job
 from .._message import to_bytes
 from .._steps import StepChannel, Steps, Stopped
-from . import errorplace
+from . import errorplace, stepoutput
 from .batchentries import ListOfResults, arrange, error_of_entry, unfinished
 from .channel import decode_job
 from .errorgroups import choose, first_unexpected, reason_of, unlink_from_group
@@ -65,7 +65,7 @@ class Reporter(StepChannel, Protocol):
 
     def write(self, line: dict[str, object]) -> None: ...
     def write_bytes(self, data: bytes) -> None: ...
-    def write_output(self, number: int, data: bytes) -> None: ...
+    def write_output(self, number: int, data: bytes, steps: Sequence[str], is_unsure: bool) -> None: ...
     def restart_output(self, number: int) -> None: ...
     def request_checkpoint(self, number: int, data: bytes) -> Future[None]: ...
 
@@ -81,6 +81,7 @@ class Attempt(Link):
         self.task = subscription.tasks.get(self.job.tag)
         if self.task.has_steps if self.task else subscription.has_steps:
             self.steps = Steps(channel, line, self.job, self.task.step_retries if self.task else None)
+            self.running_tries: set[stepoutput.TryOutput] = set()
         self.call: Call | None = None
         self.batch: Sequence[Attempt] = ()  # the jobs with which it has left a BatchQueue
         self.interrupt: Callable[[], object] | None = None  # cancels the job's asyncio task, from any thread
@@ -100,9 +101,14 @@ class Attempt(Link):
         self._channel.write({"type": "progress", "job": self.number, "note": _shorten(note)})
 
     def emit(self, data: bytes) -> None:
-        if not self.is_withdrawn:
-            self._has_emitted |= bool(data)
-            self._channel.write_output(self.number, data)
+        if self.is_withdrawn:
+            return
+        self._has_emitted |= bool(data)
+        if self.steps:
+            write = partial(self._channel.write_output, self.number, data)
+            stepoutput.emit(self.running_tries, running_job.get() is self.job, write)
+        else:
+            self._channel.write_output(self.number, data, (), False)
 
     def start_again(self) -> None:
         """Forgets what a failed batch has done for this job, which then runs by itself."""

@@ -9,7 +9,7 @@ import os
 import select
 import threading
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from datetime import datetime
 from typing import Any
@@ -59,11 +59,16 @@ class Channel:
             while data:
                 data = data[os.write(_OUTPUT, data) :]
 
-    def write_output(self, number: int, data: bytes) -> None:
+    def write_output(self, number: int, data: bytes, steps: Sequence[str], is_unsure: bool) -> None:
+        of_step = b""
+        if steps and is_unsure:
+            of_step = b',"possible_steps":%b' % json.dumps(steps).encode()
+        elif steps:
+            of_step = b',"step":%b' % json.dumps(steps[0]).encode()
         with self._write_lock:  # the output of another thread must not land between the parts
             for start in range(0, len(data), _OUTPUT_LINE_BYTES):
                 part = base64.b64encode(data[start : start + _OUTPUT_LINE_BYTES])
-                self.write_bytes(b'{"type":"output","job":%d,"data_base64":"%b"}\n' % (number, part))
+                self.write_bytes(b'{"type":"output","job":%d%b,"data_base64":"%b"}\n' % (number, of_step, part))
 
     def restart_output(self, number: int) -> None:
         if "output_restart" in process.features:

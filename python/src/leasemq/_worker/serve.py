@@ -159,7 +159,7 @@ class _Worker:
         catches = process.catch_shutdown_signals(retire)
         self._channel.write(
             {"type": "ready", "subscriptions": entries, "schedules": schedules, "catches_sigterm": catches}
-            | {"step_recovery": True}
+            | {"step_recovery": True, "step_output": True}
         )
 
     def _read(self) -> None:

@@ -19,6 +19,7 @@ from .._steps import TIMEOUT_TYPE, Exchange, Line, Mistake, Steps, acomplete, co
 from . import djangohooks, process, stepitems
 from .call import Attempt, _shorten
 from .errorgroups import choose, first_unexpected, reason_of
+from .stepoutput import TryOutput, running_output
 
 _UNSAVED: Any = object()
 _CANCELLED_UNDER_0_11 = "asyncio.exceptions.CancelledError"  # later releases store a type without its module
@@ -174,11 +175,17 @@ class Run:
         return self._codec.read_iterators(items, was_iterator=True) if self._steps else items
 
     def __enter__(self) -> None:
+        link = self._job._link if self._job else None
+        self._output = TryOutput(link.running_tries, self._name) if isinstance(link, Attempt) else None
+        self._output_token = running_output.set(self._output)
         self._try_token = running_try.set((self._job, self._is_last_try))
         self._token, self._started = running_step.set((self._job, self._name)), time.monotonic()
 
     def __exit__(self, raised: type[BaseException] | None, *_: object) -> None:
         self._ran_ms = int((time.monotonic() - self._started) * 1000)
+        running_output.reset(self._output_token)
+        if self._output:
+            self._output.end(has_raised=bool(raised))
         running_step.reset(self._token)
         running_try.reset(self._try_token)
         if not raised and self._job and self._job._link.noticed:  # the function has given up

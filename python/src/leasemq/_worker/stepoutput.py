@@ -1,0 +1,45 @@
+"""Which step a job's output belongs to. ``leasemq work`` saves it with that step, or takes it back."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Sequence
+from contextvars import ContextVar
+
+type Write = Callable[[Sequence[str], bool], None]
+"""Writes output of the named steps. The second argument says that it is unknown whether it is theirs."""
+
+
+class TryOutput:
+    """The output of one call of a step's function. The threads and tasks that it has started can outlast it."""
+
+    def __init__(self, running: set[TryOutput], step: str) -> None:
+        self.running, self.step = running, step
+        self._has_raised = False
+        self._lock = threading.RLock()  # keeps output from following the line that ends the step
+        running.add(self)
+
+    def emit(self, write: Write) -> None:
+        with self._lock:
+            if not self._has_raised:
+                write([self.step] if self in self.running else [], False)
+
+    def end(self, has_raised: bool) -> None:
+        with self._lock:
+            self._has_raised = has_raised
+            self.running.discard(self)
+
+
+running_output: ContextVar[TryOutput | None] = ContextVar("leasemq_output", default=None)
+
+
+def emit(running: set[TryOutput], is_in_job: bool, write: Write) -> None:
+    """Writes output of the job whose functions are running. A thread without its context works for the only one."""
+    if (own := running_output.get()) and own.running is running:
+        own.emit(write)
+    elif is_in_job:
+        write([], False)
+    elif len(tries := [*running]) == 1:
+        tries[0].emit(write)
+    else:
+        write([other.step for other in tries], True)
