@@ -213,7 +213,10 @@ func runAndSave[T any](ctx context.Context, a *attempt.Call, name string, f func
 	if err != nil {
 		return nil, a.Reject("cannot save the value of step %q: %v", name, err)
 	}
-	return a.Save(name, text, try.Ran)
+	if text, err = a.Save(name, text, try.Ran); err != nil {
+		return nil, err
+	}
+	return text, a.RestartIfAsked()
 }
 
 func describe(err error) attempt.RunError {

@@ -70,6 +70,7 @@ func inMemory(t *testing.T, test func(*world)) {
 		w := newWorld(t)
 		w.queue = tasktest.New(t, w.mux)
 		w.queue.AllowFailures, w.sender = true, w.queue
+		w.queue.NoRestarts = true // the tests count the starts of a job
 		test(w)
 	})
 }

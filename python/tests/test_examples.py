@@ -86,7 +86,7 @@ def test_an_edit_restarts_the_worker_of_the_page_on_tasks(tmp_path):
 
 
 def test_the_page_on_steps(tmp_path):
-    orders, caller, _, test = code_blocks("docs/steps.md", "python")  # test_step_recipes.py runs the third
+    orders, caller, _, test, *_ = code_blocks("docs/steps.md", "python")  # test_step_*.py run the others
     (tmp_path / "orders.py").write_text(orders.replace('"2s"', '"1ms"'))
     (tmp_path / "test_orders.py").write_text(test)
     assert "1 passed" in run([sys.executable, "-m", "pytest", "-q"], cwd=tmp_path)

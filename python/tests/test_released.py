@@ -29,6 +29,14 @@ TESTS_OF_CHANGED_BEHAVIOR = [
     # The jobs of a failed batch run alone in the same attempt, also if they have emitted output.
     "test_batch.py::test_output_appears_once_when_a_batch_is_repeated",
     "test_batch.py::test_a_job_that_was_released_before_gets_its_output_when_its_batch_ends",
+    # They count the starts of a job, which inline now restarts after a saved step.
+    "test_steps.py::test_the_function_starts_again_and_a_saved_step_returns_the_same_typed_value[inline]",
+    "test_steps.py::test_names_and_keys_identify_steps_and_children_through_retries_and_changes[inline]",
+    "test_steps.py::test_only_the_last_try_raises_and_every_replay_raises_the_same[inline]",
+    "test_steps.py::TestParallel::test_all_branches_end_before_one_failure_that_each_replay_repeats[inline",
+    # Their job waits for a thread to get past a step, which takes a minute after such a restart.
+    "test_steps.py::TestOwnTasksAndThreads::test_no_booking_follows_the_compensation[inline]",
+    "test_steps.py::TestOwnTasksAndThreads::test_a_job_may_compensate_when_all_of_them_have_ended[inline]",
 ]
 """The tests of the release that this package fails on purpose."""
 

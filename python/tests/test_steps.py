@@ -47,7 +47,7 @@ def world(request, tmp_path_factory):
         if request.param == "inline":
             # If another test has set Django up, the branches of parallel would run one after another.
             patch.setattr("leasemq._worker.djangohooks.is_set_up", lambda: False)
-            with inline(app, raise_errors=False) as queue:
+            with inline(app, raise_errors=False, restarts=False) as queue:  # the tests count the starts of a job
                 yield World(queue)
             return
         with Broker(app, timeout=PATIENCE) as broker:

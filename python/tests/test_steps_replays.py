@@ -63,6 +63,7 @@ def test_a_crash_at_any_line_of_a_step_changes_nothing(crashes, task, seed):
     nodes = random_jobs.build(seed)
     with inline(random_jobs.app) as queue:
         expected = end_of(task.send(nodes, False), queue)
+    with inline(random_jobs.app, restarts=False) as queue:  # so each crash is the only interruption
         assert end_of(task.send(nodes, True), queue) == expected
         for num_lines in itertools.count(step=1 if IS_LONG else 7):
             crashes.append(num_lines)
@@ -143,7 +144,7 @@ def test_a_job_with_its_own_tasks_undoes_every_booking_or_is_refused(crashes, jo
     for num_lines in itertools.count():
         bookings.clear()
         crashes.append(num_lines)
-        with inline(app, raise_errors=False) as queue:
+        with inline(app, raise_errors=False, restarts=False) as queue:
             end, steps = end_of(trip.send(), queue)
         if not crashes:  # only step.parallel also repeats a function whose save a crash has prevented
             bookings.intersection_update(value for _, _, value, _ in steps)

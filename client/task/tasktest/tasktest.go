@@ -11,8 +11,9 @@
 // through the real encoding, and middleware runs. Retries, rejections, results, output and checkpoints behave as on a
 // broker whose groups [task.Mux.Work] has created with the default profile, but back-offs take no time.
 //
-// A job with steps is suspended and started again as on a broker, so a test reveals effects outside its steps. Its sleeps
-// and time-outs end only in [Queue.DrainDelayed] and [Queue.Wait].
+// A job with steps is suspended and started again as on a broker. It also starts again after each of the first 100 values
+// that its steps save, as a deployment could make it do. A test therefore reveals effects outside steps, and variables that
+// the function of a step assigns. Sleeps and time-outs end only in [Queue.DrainDelayed] and [Queue.Wait].
 //
 // A Queue is not a broker. It ignores priorities, order keys, rates, start deadlines and schedules, its leases never end,
 // and it remembers a unique key for the whole test, unless [task.UniqueUntil] frees it.
@@ -37,7 +38,6 @@ import (
 	"github.com/leasemq/leasemq/client/internal/taskinfo"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/work/attempt"
 	"github.com/leasemq/leasemq/internal/work/declare"
 	"github.com/leasemq/leasemq/protocol"
@@ -62,6 +62,11 @@ type Queue struct {
 	// job dead, so that a bug is not retried out of sight. client.RetryAfter, client.ErrReject and the errors of
 	// a step's function are always allowed.
 	AllowFailures bool
+
+	// NoRestarts keeps a job from starting again after step.Run, step.Try or step.Do has saved a value. Such a restart uses no
+	// try and is no new attempt, but middleware and all code outside steps run again. It is left out while another step is
+	// in progress, or has a failure that the job has not handled.
+	NoRestarts bool
 
 	t       testing.TB
 	mux     *task.Mux
@@ -88,13 +93,14 @@ type Job struct {
 	Attempts []clienttest.Report // oldest first
 }
 
-// entry is a job. Queue.mu guards Job and released. Only the goroutine that has leased the job uses stored, except
-// for its Topic.
+// entry is a job. Queue.mu guards Job and released. Only the goroutine that has leased the job uses restarts, and
+// stored except for its Topic.
 type entry struct {
 	Job
 	stored   *clienttest.Job
 	steps    *memsteps.Store // never called while Queue.mu is held, because it calls the queue
 	released chan struct{}   // closed when the current attempt ends
+	restarts int
 }
 
 const (
@@ -381,7 +387,7 @@ func (q *Queue) attempt(e *entry, from string) {
 	}()
 	// The test's context is cancelled before its cleanup functions run, and they may drain the queue.
 	ctx := context.WithoutCancel(q.t.Context())
-	r = clienthook.Of(e.stored).Run(ctx, q.handler(), e.steps, q.maxFailures(e.stored.Topic))
+	r = q.runWithRestarts(ctx, e)
 	if next = q.stateAfter(e, &r); next == done {
 		e.steps.CancelChildren()
 	}

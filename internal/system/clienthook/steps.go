@@ -41,6 +41,8 @@ type StepSupport struct {
 	// NeedsRecovery says that the job has a saved failure or a wait for a repeated signal, or was retried from a step. Code
 	// that does not know those must not run it.
 	NeedsRecovery bool
+	// Restarts says that the attempt should end after it has saved a value. Only tasktest sets it.
+	Restarts bool
 }
 
 // ReportTarget identifies a lease in the memory of one run of the broker. A report on running steps is lost when it changes.

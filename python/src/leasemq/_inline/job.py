@@ -23,6 +23,7 @@ from .steps import Family, InlineSteps
 
 _PROFILE_FAILURES = {"jobs": 25, "events": 16}
 _DEFAULT_STEP_RETRIES = 24  # if neither the task nor the group has a limit
+_MAX_RESTARTS = 100  # each replays all earlier steps
 
 
 class InlineJob:
@@ -43,6 +44,9 @@ class InlineJob:
         self.attempt_over: Future[None] = Future()
         self.attempts = self._failures = self._suspensions = 0
         self._own_failures = 0  # those of _failures that are not the failed try of a step
+        self._restarts_left = _MAX_RESTARTS if family.restarts else 0
+        self.is_restarting = False
+        """The job starts again after a saved step, and the test sees that as the same attempt."""
         self._error = self._progress = self.traceback = ""
         self._checkpoint = self._result = b""
         self._result_kind = 0
@@ -120,6 +124,8 @@ class InlineJob:
         def deliver(reply: Line) -> None:
             if line["op"] == "begin" and "saved" in reply:
                 self.output.replay(line["name"])
+            if line["op"] == "save" and self._restarts_left:
+                reply = reply | self._stop_for_restart()
             if on_reply:
                 on_reply(reply)
 
@@ -129,11 +135,20 @@ class InlineJob:
             self.output.drop(line["name"])
         self.steps.request(line, deliver, parts)
 
+    def _stop_for_restart(self) -> Line:
+        attempt = self.attempt
+        if not attempt or not (steps := attempt.steps) or attempt.cause or steps.busy.is_closed or steps.own.cancelled:
+            return {}  # the attempt is about to end, or its next step is refused
+        if stop := self.steps.stop_for_restart():
+            self.is_restarting, self._restarts_left = True, self._restarts_left - 1
+        return stop
+
     def start(self) -> Attempt:
         assert self.subscription and isinstance(self.message.body, bytes)
         self.state, self._progress = "leased", ""
         self.output.begin_attempt()
-        self.attempts += 1
+        self.attempts += not self.is_restarting
+        self.is_restarting = False
         self.steps.begin_attempt()
         self.attempt_over = Future()
         self.attempt_over.set_running_or_notify_cancel()  # cancelling a task that awaits it must not cancel it
@@ -206,7 +221,9 @@ class InlineJob:
 
     def _apply_outcome(self, line: dict[str, Any]) -> None:
         line = self.steps.conclude(line)
-        if self.steps.pause == "suspended":
+        if self.is_restarting:
+            self.state = "ready"
+        elif self.steps.pause == "suspended":
             self.state = "suspended"
             self._suspensions += 1
         elif line["type"] == "postpone":

@@ -41,7 +41,7 @@ _in_worker = ContextVar("leasemq_in_worker", default=False)  # a job or a hook i
 _serials = itertools.count(1)  # ids differ between tests, because an application may remember them
 
 
-def inline(*senders: Sender, eager: bool = False, raise_errors: bool = True) -> InlineQueue:
+def inline(*senders: Sender, eager: bool = False, raise_errors: bool = True, restarts: bool = True) -> InlineQueue:
     """Returns a context manager in which the given apps and senders send to memory instead of a broker.
 
     Jobs run in the test's own thread or event loop, when the test drains the queue or waits for a job. Mocks and a test
@@ -52,18 +52,23 @@ def inline(*senders: Sender, eager: bool = False, raise_errors: bool = True) -> 
 
     An exception of a job, other than Retry, Reject, Postpone and Duplicate, reaches the test. With
     ``raise_errors=False``, the job is retried instead, as it would be on a broker.
+
+    A job starts again after each of the first 100 values that its steps save, as a deployment could make it do. That
+    reveals effects outside steps, and variables that the function of a step assigns. It uses no try and is no new
+    attempt, but hooks run again. ``restarts=False`` turns it off.
     """
     if not senders or not all(isinstance(sender, Sender) for sender in senders):
         raise TypeError("inline takes the App under test, and any other apps or senders")
-    return InlineQueue(senders, eager, raise_errors)
+    return InlineQueue(senders, eager, raise_errors, restarts)
 
 
 class InlineQueue:
     """The jobs of one test. Use ``async with`` in a test that has an event loop."""
 
-    def __init__(self, senders: Iterable[Sender], eager: bool, raise_errors: bool) -> None:
+    def __init__(self, senders: Iterable[Sender], eager: bool, raise_errors: bool, restarts: bool) -> None:
         self._senders: dict[Sender, StandIn | None] = dict.fromkeys(senders)
-        self._store = _Store([s._registry for s in self._senders if isinstance(s, App)], eager, raise_errors)
+        registries = [s._registry for s in self._senders if isinstance(s, App)]
+        self._store = _Store(registries, eager, raise_errors, restarts)
         self._claims = ExitStack()
 
     def __enter__(self) -> InlineQueue:
@@ -131,8 +136,8 @@ class InlineQueue:
 class _Store:
     """Holds the jobs, and answers the requests of senders. Any thread may use it."""
 
-    def __init__(self, registries: list[Registry], eager: bool, raise_errors: bool) -> None:
-        self._eager = eager
+    def __init__(self, registries: list[Registry], eager: bool, raise_errors: bool, restarts: bool) -> None:
+        self._eager, self.restarts = eager, restarts
         self.runner = Runner(registries, raise_errors)
         self._registries = registries
         self.lock = threading.RLock()
@@ -248,8 +253,10 @@ class _Store:
                     jobs += (other for other in self._ready if other.subscription is job.subscription)
                 jobs = [j for j in dict.fromkeys(jobs) if j.can_start][: batch.size if batch else 1]
                 attempts = [j.start() for j in jobs]
-            if attempts:
+            while attempts:
                 await self.runner.run(Call(attempts), blocking)
+                with self.lock:
+                    attempts = [job.start()] if job.is_restarting and job.can_start else []
         finally:
             _in_worker.reset(token)
             with self.lock:

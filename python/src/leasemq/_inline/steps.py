@@ -54,6 +54,7 @@ class Family(Protocol):
     """What steps need of the store."""
 
     lock: threading.RLock
+    restarts: bool
     now_ms: int
     """The time of sleeps and timeouts, which only drain advances."""
 
@@ -180,6 +181,15 @@ class InlineSteps:
                 return {"type": "postpone", "delay_ms": 0}
             self._pause = _RETRYING
         return outcome
+
+    def stop_for_restart(self) -> Line:
+        """Stops the attempt as a graceful shutdown does, and returns the fields of that reply, or none.
+
+        A running function may be waiting for the caller, and a pause or a failure has yet to decide the outcome.
+        """
+        if self.runs.running or self.pause or self.runs.unstored or any(self._failures.values()):
+            return {}
+        return self._stop("postponed", "testing.inline starts the job again after a saved step")
 
     def follow_state(self) -> None:
         """Does what the job's new state means for itself, its children and its parent."""
