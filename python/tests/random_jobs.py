@@ -10,7 +10,7 @@ from leasemq import current_job, step
 app = leasemq.App()
 app.configure_tasks(concurrency=4, back_off="none", max_failures=-1)
 
-RETRIES = 30  # branches share their count of failures
+once_more = step.options(retries=1)
 happened = set()
 
 
@@ -18,21 +18,19 @@ def build(seed):
     """Returns a job: a list of ["run", name, behavior], ["sleep", name], ["try", body, handler], ["parallel", ...]."""
     choices, numbers = random.Random(seed), itertools.count()
 
-    def block(depth, may_sleep):
-        return [node(depth, may_sleep) for _ in range(choices.randint(1, 3))]
+    def block(depth):
+        return [node(depth) for _ in range(choices.randint(1, 3))]
 
-    def node(depth, may_sleep):
-        kind = choices.choice(["run", "run"] + ["sleep"] * may_sleep + ["try", "parallel", "parallel"] * (depth > 0))
+    def node(depth):
+        kind = choices.choice(["run", "run", "sleep"] + ["try", "parallel", "parallel"] * (depth > 0))
         if kind == "try":
-            return [kind, block(depth - 1, may_sleep), block(0, may_sleep)]
+            return [kind, block(depth - 1), block(0)]
         if kind == "parallel":
-            count = choices.randint(1, 3)
-            sleeper = choices.randrange(count)  # two branches cannot wait at once
-            return [kind, *(block(depth - 1, may_sleep and i == sleeper) for i in range(count))]
+            return [kind, *(block(depth - 1) for _ in range(choices.randint(1, 3)))]
         behavior = choices.choices(["works", "flaky", "broken", "rejects"], [8, 3, 1, 1])
         return [kind, f"{kind} {next(numbers)}", *(behavior if kind == "run" else ())]
 
-    return [["try", block(2, True), block(1, True)], *block(1, True)]
+    return [["try", block(2), block(1)], *block(1)]
 
 
 def is_first(*event):
@@ -46,10 +44,6 @@ def function(name: str, behavior: str) -> str:
     if behavior == "broken" or (behavior == "flaky" and is_first("failure", name)):
         raise ValueError(name)
     return name
-
-
-def options(behavior):
-    return step.options(retries=1 if behavior == "broken" else RETRIES)
 
 
 def describe(failed):
@@ -74,7 +68,7 @@ def in_threads(nodes: list, interrupts: bool) -> list:
         if kind == "parallel":
             return step.parallel({f"b{i}": partial(in_threads, body, interrupts) for i, body in enumerate(parts)})
         interrupt(interrupts, "before", parts[0])
-        value = step.sleep(parts[0], 0.01) if kind == "sleep" else options(parts[1]).run(parts[0], function, *parts)
+        value = step.sleep(parts[0], 0.01) if kind == "sleep" else once_more.run(parts[0], function, *parts)
         interrupt(interrupts, "after", parts[0])
         return value
 
@@ -95,7 +89,7 @@ async def in_tasks(nodes: list, interrupts: bool) -> list:
         if kind == "parallel":
             return await step.aparallel({f"b{i}": partial(in_tasks, body, interrupts) for i, body in enumerate(parts)})
         interrupt(interrupts, "before", name := parts[0])
-        value = await (step.asleep(name, 0.01) if kind == "sleep" else options(parts[1]).arun(name, afunction, *parts))
+        value = await (step.asleep(name, 0.01) if kind == "sleep" else once_more.arun(name, afunction, *parts))
         interrupt(interrupts, "after", name)
         return value
 
