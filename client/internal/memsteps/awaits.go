@@ -39,6 +39,12 @@ func (s *Store) ListForHolder(name string) (client.JobSteps, clienthook.StepTrie
 	list := s.List(name)
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	for i, x := range list.Steps {
+		// Without its time, a replay would take an overdue step for one that has no deadline.
+		if r := s.byKey[rowKey{protocol.StepKind(x.Kind), x.Name, ""}]; r != nil && x.State == client.StepOpen && r.deadline != 0 {
+			list.Steps[i].Left = max(r.deadline-s.Clock.time(), time.Millisecond)
+		}
+	}
 	for step, failures := range s.retries.failures {
 		if name == "" || step == name {
 			list.Steps = append(list.Steps, client.Step{Kind: client.StepRun, State: client.StepFailed, Name: step, Failures: failures})
