@@ -121,6 +121,11 @@ def test_no_step_follows_a_function_that_has_overtaken_a_wait(world, in_new_task
     job.cancel()
 
 
+@pytest.mark.parametrize("cancels", [False, True])
+def test_a_job_cannot_return_past_its_only_wait(world, cancels):
+    assert "step 'a' has not ended" in world.death(tasks.leaves_its_wait.send(cancels)).error
+
+
 @pytest.mark.parametrize("in_branch", [False, True])
 def test_the_waits_of_own_threads_must_not_overlap(world, in_branch):
     assert "own threads: use step.parallel" in world.death(tasks.waits_in_two_threads.send(in_branch)).error

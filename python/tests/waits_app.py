@@ -193,6 +193,15 @@ async def races_a_function(in_new_task: bool) -> None:
 
 
 @app.task(steps=True)
+async def leaves_its_wait(cancels: bool) -> None:
+    waiting = asyncio.create_task(step.await_signal("a", str))
+    await step.arun("mail", asyncio.sleep, SHORT / 4)
+    if cancels:
+        waiting.cancel()
+        await pass_turns(100)
+
+
+@app.task(steps=True)
 def waits_in_two_threads(in_branch: bool) -> None:
     """The function keeps the first wait from returning until the second has begun."""
     is_running, has_ended = threading.Event(), threading.Event()
