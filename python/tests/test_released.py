@@ -14,7 +14,10 @@ from leasemq.testing import Broker
 
 LAST_RELEASE = "26970368"
 
+MISTAKE = "test_steps.py::test_a_mistake_rejects_the_job_even_if_it_is_swallowed"
+
 TESTS_OF_CHANGED_BINARY = [
+    f"{MISTAKE}[broker-at the same time: to wait]",
     "test_django.py::test_a_worker_runs_only_tasks_whatever_a_message_names",
     "test_inline.py::test_a_job_that_cannot_run_is_postponed_for_an_hour_and_then_fails",
     "test_outcomes.py::test_a_job_that_the_worker_cannot_run_is_postponed_despite_its_hooks",
@@ -23,6 +26,10 @@ TESTS_OF_CHANGED_BINARY = [
 
 TESTS_OF_CHANGED_BEHAVIOR = [
     *TESTS_OF_CHANGED_BINARY,
+    # Branches and asyncio tasks may wait at the same time.
+    f"{MISTAKE}[inline-at the same time: to wait]",
+    f"{MISTAKE}[inline-wait at the same time]",
+    f"{MISTAKE}[broker-wait at the same time]",
     "test_wire.py::test_hello",
     # It drives the private has_tag, which now goes on to ask for the origin of the result.
     "test_wire.py::test_a_search_that_the_broker_gives_up_leaves_the_task_unchecked",
