@@ -6,7 +6,7 @@ import sys
 import time
 
 import pytest
-from conftest import PATIENCE, code_blocks
+from conftest import PATIENCE, code_blocks, wait_for
 from test_steps import World
 
 from leasemq.testing import Broker, inline
@@ -17,7 +17,7 @@ def recipes(tmp_path_factory):
     blocks = code_blocks("docs/reference/step-recipes.md", "python")
     source = "\n".join(block for block in blocks if "client()" not in block)  # test_step_openai.py has the others
     source += code_blocks("docs/steps.md", "python")[2]  # step.parallel
-    (with_gather,) = code_blocks("docs/reference/step-branches.md", "python")
+    with_gather = "\n".join(code_blocks("docs/reference/step-branches.md", "python"))
     source += with_gather.replace("app = leasemq.App()", "").replace("def trip(", "def trip_in_tasks(")
     for old, new in {'"1d"': '"1ms"', '"1m"': "0", "+ 100": "+ 3", ">= 120": ">= 4"}.items():
         source = source.replace(old, new)
@@ -102,3 +102,13 @@ def test_only_a_new_job_gets_a_new_step(world, recipes):
     for job, count in (recipes.onboard.send("ann"), 1), (recipes.onboard.send("bob", version=2), 2):
         world.finish(job)
         assert len(job.steps()) == count
+
+
+def test_two_tasks_wait_at_the_same_time(world, recipes):
+    job = recipes.publish.send()
+    if world.queue:
+        world.queue.drain()
+    wait_for(lambda: job.status().state == "suspended", "the suspension")
+    for name in "editor", "legal":
+        job.signal(name, name)
+    assert job.wait(PATIENCE) == ["legal", "editor"]
