@@ -256,6 +256,7 @@ func (x *outputStream) accept(entry *protocol.OutputEntry, r *protocol.OutputRes
 	case r.Status == protocol.OK, r.Status == protocol.TooLarge && isMarker:
 	case r.Status == protocol.TooLarge && x.revision > 0: // a broker of 0.12 has cut the output instead of replacing it
 		x.isRefused, x.roomBytes = true, 0
+		x.reply.noteMissingOutput()
 	default:
 		x.err = outputRefusal(r)
 		return false

@@ -69,6 +69,13 @@ func (r *reply) isIncomplete() bool {
 	return r.steps.lacksSome || r.steps.mayLackSome && r.produced > 0
 }
 
+// noteMissingOutput makes the output incomplete, whatever length the broker has of it.
+func (r *reply) noteMissingOutput() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.steps.lacksSome = true
+}
+
 // outputOf returns what the running function of a step has emitted. The caller holds r.mu.
 func (r *reply) outputOf(step string) protocol.StepOutput {
 	s, output := &r.steps, protocol.StepOutput{State: protocol.StepOutputWhole}

@@ -48,7 +48,7 @@ func TestLostOutputIsSentAgainBeforeTheMarker(t *testing.T) {
 func TestABrokerWithoutRevisionsCutsTheOutputAndFailsNoEmit(t *testing.T) {
 	x := &outputStream{reply: new(reply)}
 	x.reply.reviseOutput([]byte("again"), false)
-	for range 2 { // the data, and then the marker
+	for range 3 { // the data, the marker, and the entry at gapOffset
 		entry := x.nextEntry(100)
 		if entry.Offset <= MaxOutputBytes {
 			t.Fatalf("a broker of 0.12 would append %q at %d", entry.Data, entry.Offset)
@@ -57,5 +57,8 @@ func TestABrokerWithoutRevisionsCutsTheOutputAndFailsNoEmit(t *testing.T) {
 	}
 	if x.err != nil || x.noRoom != nil || x.isBehind() {
 		t.Errorf("the stream has not come to rest: %+v", x)
+	}
+	if !x.isIncomplete {
+		t.Error("the ack would report the cut output as whole")
 	}
 }
