@@ -10,7 +10,8 @@ import pytest
 from conftest import PATIENCE, wait_for
 
 from leasemq import Cancelled
-from leasemq._worker.interrupter import Interrupter, running_handler
+from leasemq._worker.call import running_handler
+from leasemq._worker.interrupter import Interrupter
 
 
 class Stopped:

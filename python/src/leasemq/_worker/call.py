@@ -15,6 +15,7 @@ import traceback
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager
+from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import partial
 from types import FrameType
@@ -31,7 +32,6 @@ from . import errorplace, stepoutput
 from .batchentries import ListOfResults, arrange, error_of_entry, unfinished
 from .channel import decode_job
 from .errorgroups import choose, first_unexpected, reason_of, unlink_from_group
-from .interrupter import running_handler
 from .tracebacktext import is_logged_plainly
 
 _MAX_TEXT_CHARACTERS = 1024
@@ -58,6 +58,9 @@ _FINISHED_JOB = Job(b"")
 _log = logging.getLogger("leasemq")
 _worker_log = logging.getLogger("leasemq.worker")  # for the failures that the worker detects, which no hook sees
 _warned: dict[int, set[str]] = {}  # the names of the postponed tasks that were logged in the current minute
+
+running_handler: ContextVar[tuple[list[Attempt], object]] = ContextVar("leasemq_handler", default=([], None))
+"""The jobs of the handler that the caller belongs to, and that handler's thread id or asyncio task. Hooks have none."""
 
 
 class Reporter(StepChannel, Protocol):

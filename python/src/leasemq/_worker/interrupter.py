@@ -13,26 +13,19 @@ import dis
 import sys
 import threading
 from collections.abc import Iterator
-from contextvars import ContextVar
 from dataclasses import dataclass, field
 from types import CodeType, FrameType
-from typing import TYPE_CHECKING
 
 from .._branches import current_task
 from .._errors import Cancelled
 from .._job import _in_event_loop
 from . import errorplace
-
-if TYPE_CHECKING:
-    from .call import Attempt
+from .call import Attempt, running_handler
 
 _EVENTS = sys.monitoring.events
 _UNASSIGNED_TOOL_IDS = (4, 3)
 _CALLS = frozenset(("CALL", "CALL_KW", "CALL_FUNCTION_EX", "FOR_ITER"))
 _WITHOUT_EFFECT = frozenset(("POP_TOP", "STORE_FAST", "STORE_DEREF", "NOP"))
-
-running_handler: ContextVar[tuple[list[Attempt], object]] = ContextVar("leasemq_handler", default=([], None))
-"""The jobs of the handler that the caller belongs to, and that handler's thread id or asyncio task. Hooks have none."""
 
 
 class _Points:
