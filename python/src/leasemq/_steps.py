@@ -16,7 +16,7 @@ import uuid
 from collections import deque
 from collections.abc import Callable, Generator, Iterator, Mapping
 from concurrent.futures import Future
-from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from contextvars import ContextVar
 from functools import partial
 from itertools import islice
@@ -25,11 +25,11 @@ from typing import Any, Protocol
 from ._branches import Branch, OwnBranches, causes_of, current_task
 from ._busysteps import BusySteps
 from ._errors import Duplicate, Error, Postpone, Reject, Retry
+from ._heldtasks import HeldTasks
 from ._owntasks import Wait, overlap_text, race_text
 
 type Line = dict[str, Any]
 type OnReply = Callable[[Line], None]
-type _Held = dict[object, OnReply]  # the function that releases each held task
 type Exchange[T] = Generator[Callable[[OnReply], None] | None, Any, T]
 """The work of a step, which its blocking and asynchronous forms share.
 
@@ -111,7 +111,7 @@ class Steps:
         self.root = Branch()  # its stop is that of the attempt
         self.busy = BusySteps()
         self.own = OwnBranches(self.root.tasks)
-        self._held: dict[Branch, dict[asyncio.AbstractEventLoop, _Held]] = {}
+        self._held = HeldTasks(self.busy)
         self._timed: set[str] = set()  # the functions whose time leasemq work keeps
         self.failed_tries: dict[str, BaseException] = {}  # the errors of the steps that may have a retry left
         self._last_tries: deque[tuple[str, BaseException]] = deque(maxlen=_MAX_KEPT_ERRORS)
@@ -406,7 +406,7 @@ class Steps:
                 raise self.reject(race_text(wait))
         try:
             if (loop := (yield None)) and branch.tasks.has_any:
-                yield from self._hold(branch, loop)
+                yield from self._held.wait(branch, loop)
             else:
                 yield from self._await_idle(branch)
         except BaseException as error:
@@ -415,22 +415,6 @@ class Steps:
                 branch.stop = branch.stop or stop
             raise
         branch.stop = branch.stop or branch.tasks.stop or stop
-
-    def _hold(self, branch: Branch, loop: asyncio.AbstractEventLoop) -> Exchange[None]:
-        """Waits until the tasks of a branch have no more steps to begin. One count of turns serves all held tasks."""
-        held, task = self._held.setdefault(branch, {}).setdefault(loop, {}), current_task()
-
-        def join(release: OnReply) -> None:
-            held[task] = release
-            if branch.stop:
-                _release(branch, held)
-            elif len(held) == 1:
-                self.busy.call_when_quiet(branch, loop, partial(_release, branch, held))
-
-        try:
-            yield join
-        finally:
-            held.pop(task, None)
 
     def _await_idle(self, branch: Branch) -> Exchange[None]:
         loop = yield None  # the tasks that were started together with this one begin their steps
@@ -524,8 +508,7 @@ class Steps:
             job.is_last_attempt = reply.get("last_attempt", False)
         if "stopped" in reply and "only_branch" not in reply:
             self.root.stop = self.root.stop or _stop_of(reply)
-            for held in self._held.get(self.root, {}).copy().values():  # a function that has stalled may never end
-                _release(self.root, held)
+            self._held.release(self.root)  # a function that has stalled may never end
         deliver(reply)
 
     def request(self, op: str, parts: list[bytes] | None = None, **fields: object) -> Exchange[Line]:
@@ -540,15 +523,6 @@ class Steps:
 
 def _stop_of(reply: Line) -> Callable[[], BaseException]:
     return partial(_STOPS.get(reply["stopped"], Error), reply["error"])
-
-
-def _release(branch: Branch, held: _Held) -> None:
-    """Stops a branch, unless its code has cancelled all held tasks. Any thread may call it."""
-    with suppress(KeyError):  # another thread has taken the last
-        while held:
-            _, release = held.popitem()
-            branch.stop = branch.stop or branch.tasks.stop
-            release({})
 
 
 def _urgency(stop: Callable[[], BaseException]) -> int:
