@@ -133,6 +133,8 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 		return 15
 	case codec.TypeBlock, codec.TypeBlockCopy:
 		return 16
+	case codec.TypeKeyOverride:
+		return 16
 	case codec.TypeKeyRate, codec.TypeOtherSites:
 		return 15
 	case codec.TypeFilter, codec.TypeKeyLimit, codec.TypeGrantByKey:
@@ -237,6 +239,8 @@ func rowVersion(kind codec.RowKind) uint32 {
 		return 12
 	case kind == codec.RowKeyRecord:
 		return 13
+	case kind == codec.RowKeyOverride:
+		return 16
 	case kind == codec.RowCheckpointSums, kind == codec.RowKeyRate, kind == codec.RowOtherSites, kind == codec.RowSources:
 		return 15
 	case kind == codec.RowMemberCopy, kind == codec.RowJobTries, kind == codec.RowStepTries:

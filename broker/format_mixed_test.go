@@ -52,6 +52,7 @@ func TestMixedDirectory(t *testing.T) {
 		r.writeReplacements(prefix + "replaced")
 		r.writeStatedRules(prefix + "stated")
 		r.writeKeyRates(prefix + "quotas")
+		r.writeKeyOverrides(prefix + "overrides")
 		r.writeUniqueRules(prefix + "tagged")
 		r.writeWorker(prefix + "worker")
 		r.writeTaskGroups(prefix + "tasks")
@@ -78,6 +79,7 @@ func TestMixedDirectory(t *testing.T) {
 	wantAllRecordsOf(t, dir, 16)
 	wantRows(t, dir, codec.RowWorker, codec.RowTaskGroups, codec.RowKeyTag, codec.RowMemberCopy)
 	wantRows(t, dir, codec.RowJobTries, codec.RowStepTries)
+	wantRows(t, dir, codec.RowKeyOverride)
 	wantChangedRecordsOfVersion10(t, dir)
 	wantRowsOfVersion9(t, dir)
 	if *newArchive != "" {

@@ -146,6 +146,7 @@ func TestRightsOfEveryRequest(t *testing.T) {
 		protocol.OpHandBack:        {&protocol.HandBackRequest{Subject: protocol.SubjectRules, Group: "billing"}, "manage group:billing"},
 		protocol.OpShowSources:     {&protocol.NameRequest{Name: "billing"}, "look group:billing"},
 		protocol.OpStateRules:      {&protocol.GroupRequest{Name: "billing"}, "consume group:billing"},
+		protocol.OpChangeLimits:    {&protocol.ChangeLimitsRequest{PauseMs: protocol.EndPause, Group: "billing", Key: "a"}, "manage group:billing"},
 		protocol.OpSetKeyLimit:     {&protocol.SetKeyLimitRequest{Running: 1, PerSecond: 1, Group: "billing", Key: "a"}, "manage group:billing"},
 		protocol.OpQueryOffset:     {&protocol.QueryOffsetRequest{Group: "billing", Topic: "orders"}, "look group:billing"},
 		protocol.OpListActions:     {&protocol.ListActionsRequest{Max: 1}, "look *"},

@@ -215,7 +215,7 @@ func TestOnlyARateTurnsPrefetchingOffInARunningConsumer(t *testing.T) {
 		k.send(60, numberedKeys(20)...)
 		r := k.addConsumer(workers, false, lasting(time.Millisecond))
 		for _, perSecond := range []int{client.NoKeyLimit, 100, client.NoKeyLimit} {
-			limit := client.KeyLimit{Running: 3, PerSecond: perSecond}
+			limit := client.KeyLimit{Running: new(3), PerSecond: perSecond}
 			if err := k.admin.SetKeyLimit(t.Context(), "group", "key-0", limit); err != nil {
 				t.Fatal(err)
 			}

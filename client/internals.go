@@ -82,6 +82,21 @@ func (c clientInternals) GroupRules(ctx context.Context, name string) (protocol.
 	return c.Owner.groupRules(ctx, name)
 }
 
+// ChangeKey sets the limits of a key that limit has, and keeps the others. pauseMs is that of the request. whole is the
+// request that a broker of 0.12 has got instead, if any.
+func (c clientInternals) ChangeKey(
+	ctx context.Context, group, key string, limit KeyLimit, pauseMs uint64,
+) (whole *protocol.SetKeyLimitRequest, err error) {
+	r := &protocol.ChangeLimitsRequest{Group: group, Key: key}
+	if limit != (KeyLimit{}) {
+		if r, err = limit.request(group, key); err != nil {
+			return nil, err
+		}
+	}
+	r.SetRunning, r.SetRate, r.PauseMs = r.Running != 0, r.Starts != 0, pauseMs
+	return c.Owner.changeKey(ctx, r)
+}
+
 func (c clientInternals) PutRules(ctx context.Context, create bool, group string, named, all protocol.GroupRules) error {
 	return c.Owner.putRules(ctx, create, group, named, all)
 }

@@ -33,6 +33,7 @@ var documented = []struct {
 	{name: "FILTER, type 42", value: Filter{}},
 	{name: "KEY_LIMIT, type 43; row 26, KEY_LIMIT", value: KeyLimit{}},
 	{name: "KEY_RATE, type 140; row 140, KEY_RATE", value: KeyRate{}},
+	{name: "KEY_OVERRIDE, type 22; row 157, KEY_OVERRIDE", value: KeyOverride{}},
 	{name: "GRANT, type 48", value: Grant{}},
 	{name: "SETTLE, type 49", value: Settle{}},
 	{name: "CHANGE, type 50", value: Change{}},

@@ -299,6 +299,10 @@ func vectors() []vector {
 		stateVector("KEY_RATE", &KeyRate{PeriodMs: 0x31323334, KeyLimit: KeyLimit{
 			Op: OpUpdate, Group: 0x01020304, Running: 0x11121314, PerSecond: 0x21222324, Key: []byte("customer 7"),
 		}}),
+		stateVector("KEY_OVERRIDE", &KeyOverride{
+			Group: 0x01020304, Running: 0x11121314, Starts: 0x21222324, PeriodMs: 0x31323334,
+			PauseEndMs: 0x4142434445464748, Key: []byte("customer 7"),
+		}),
 		stateVector("GRANT_BY_KEY", &GrantByKey{
 			Grant: Grant{Sub: 0x01020304, Number: 1, Session: 2, DeadlineMs: 3, Runs: []GrantRun{{0x1112, RunParked, 2, 0x2122232425262728}}},
 			AtMs:  0x3132333435363738, Keys: []uint64{0x4142434445464748, 5},

@@ -143,6 +143,8 @@ func NewStateRecord(t Type) StateRecord {
 		return new(SessionOwner)
 	case TypeStatedRules:
 		return new(StatedRules)
+	case TypeKeyOverride:
+		return new(KeyOverride)
 	case TypeKeyRate:
 		return new(KeyRate)
 	case TypeSources:

@@ -19,6 +19,9 @@ func (w *rowWriter) keyLimits() {
 			w.row(codec.RowKeyLimit, r.KeyLimit.Append(w.buf))
 		}
 	}
+	for i := range w.v.keys.Overrides {
+		w.row(codec.RowKeyOverride, w.v.keys.Overrides[i].Append(w.buf))
+	}
 }
 
 // keyStarts writes the earliest next start of each rate-limited key.
@@ -68,7 +71,7 @@ func (w *rowWriter) keys(ci uint32) {
 	}
 }
 
-// keyRow loads a row of kind RowKeys, RowKeyLimit, RowKeyRate, RowKeyStart or RowKeyHolds.
+// keyRow loads a row of kind RowKeys, RowKeyLimit, RowKeyRate, RowKeyOverride, RowKeyStart or RowKeyHolds.
 func (l *Loader) keyRow(kind codec.RowKind, b []byte) error {
 	t := l.t
 	switch kind {
@@ -85,6 +88,13 @@ func (l *Loader) keyRow(kind codec.RowKind, b []byte) error {
 		if t.ApplyKeyLimit(&r.KeyLimit, r.PeriodMs, 0); t.violations != before {
 			return fmt.Errorf("invalid limit row for key %q of group %d", r.Key, r.Group)
 		}
+		return nil
+	case codec.RowKeyOverride:
+		var r codec.KeyOverride
+		if err := r.Decode(b); err != nil {
+			return err
+		}
+		t.ApplyKeyOverride(&r, 0)
 		return nil
 	case codec.RowKeyStart:
 		var r codec.KeyStartRow

@@ -36,6 +36,16 @@ func (t *Table) ApplyKeyLimit(r *codec.KeyLimit, periodMs uint32, stampMs int64)
 	}
 }
 
+// ApplyKeyOverride applies a KEY_OVERRIDE record, which replaces the limits and the pause of one key, at stampMs on the
+// lease clock.
+func (t *Table) ApplyKeyOverride(r *codec.KeyOverride, stampMs int64) {
+	hadRules := t.Keys.HasKeyRules(r.Group)
+	t.Keys.ApplyOverride(r, stampMs)
+	if !hadRules && t.Keys.HasKeyRules(r.Group) {
+		t.trackKeys(r.Group)
+	}
+}
+
 // trackKeys makes all cursors of a group track keys.
 func (t *Table) trackKeys(group uint32) {
 	for _, slot := range t.ofGroup[group] {

@@ -37,7 +37,7 @@ const (
 	BlockedBySuspended BlockCause = 3
 	BlockedByDead      BlockCause = 4
 	BlockedByReady     BlockCause = 5 // the key's next job waits for a consumer
-	BlockedByPause     BlockCause = 6 // the key's limit on leased jobs is 0
+	BlockedByPause     BlockCause = 6 // the key is paused
 	BlockedByRate      BlockCause = 7
 	BlockedByRevoked   BlockCause = 8 // the handler of a revoked lease may still be running
 )

@@ -247,6 +247,33 @@ func (m *ChangeLeaseRequest) Decode(b []byte) error {
 }
 
 // Append appends the encoded body to dst.
+func (m *ChangeLimitsRequest) Append(dst []byte) []byte {
+	dst = appendBool(dst, m.SetRunning)
+	dst = appendBool(dst, m.SetRate)
+	dst = appendU32(dst, m.Running)
+	dst = appendU32(dst, m.Starts)
+	dst = appendU32(dst, m.PeriodMs)
+	dst = appendU64(dst, m.PauseMs)
+	dst = appendShort(dst, m.Group)
+	dst = appendShort(dst, m.Key)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *ChangeLimitsRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "CHANGE_LIMITS request"}
+	m.SetRunning = r.bool("set running")
+	m.SetRate = r.bool("set rate")
+	m.Running = r.u32("running")
+	m.Starts = r.u32("starts")
+	m.PeriodMs = r.u32("period ms")
+	m.PauseMs = r.u64("pause ms")
+	r.text("group", MaxWireNameBytes, &m.Group)
+	r.text("key", MaxFieldBytes, &m.Key)
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
 func (m *ChangeOpenRequest) Append(dst []byte) []byte {
 	dst = append(dst, uint8(m.Change))
 	dst = appendU32(dst, m.Sub)
@@ -2177,12 +2204,23 @@ func (m *ListKeysAnswer) Append(dst []byte) []byte {
 		dst = appendU32(dst, x.PerSecond)
 		dst = appendShort(dst, x.Key)
 	}
-	if len(m.PeriodsMs) == 0 {
+	if len(m.PeriodsMs) == 0 && len(m.Overrides) == 0 {
 		return dst
 	}
 	dst = appendCount(dst, len(m.PeriodsMs))
 	for i := range m.PeriodsMs {
 		dst = appendU32(dst, m.PeriodsMs[i])
+	}
+	if len(m.Overrides) == 0 {
+		return dst
+	}
+	dst = appendCount(dst, len(m.Overrides))
+	for i := range m.Overrides {
+		x := &m.Overrides[i]
+		dst = appendBool(dst, x.OwnRunning)
+		dst = appendBool(dst, x.OwnRate)
+		dst = appendU32(dst, x.MostAtOnce)
+		dst = appendU64(dst, x.PauseMs)
 	}
 	return dst
 }
@@ -2210,8 +2248,25 @@ func (m *ListKeysAnswer) Decode(b []byte) error {
 			r.entry("periods ms", i)
 			m.PeriodsMs[i] = r.u32("periods ms")
 		}
-		if len(m.PeriodsMs) == 0 {
+		r.list = ""
+		if len(m.PeriodsMs) == 0 && len(r.b) == 0 {
 			r.fail(Invalid, "periods ms", 0, "is present but empty")
+		}
+	}
+	if len(r.b) == 0 {
+		m.Overrides = m.Overrides[:0]
+	} else {
+		m.Overrides = resize(m.Overrides, r.count("overrides", 14, 0))
+		for i := range m.Overrides {
+			r.entry("overrides", i)
+			x := &m.Overrides[i]
+			x.OwnRunning = r.bool("own running")
+			x.OwnRate = r.bool("own rate")
+			x.MostAtOnce = r.u32("most at once")
+			x.PauseMs = r.u64("pause ms")
+		}
+		if len(m.Overrides) == 0 {
+			r.fail(Invalid, "overrides", 0, "is present but empty")
 		}
 	}
 	return r.done()

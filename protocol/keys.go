@@ -10,8 +10,7 @@ const (
 	KeysUnrated KeyUse = 3 // there is no rate and no fairness, so the client may prefetch briefly; only with FeatureUnratedKeys
 )
 
-// SetKeyLimitRequest sets the limits of one order key in a group, which override the group's limits. The answer has no
-// body.
+// SetKeyLimitRequest replaces both limits and the pause of one order key in a group. The answer has no body.
 //
 //wire:layout "SET_KEY_LIMIT request" Delete Running PerSecond Group:name Key PeriodMs:optional
 type SetKeyLimitRequest struct {
@@ -32,8 +31,8 @@ const MaxKeyRate = 100_000
 type KeyRow struct {
 	Running    uint32 // number of leased messages
 	Waiting    uint64 // number of blocked messages
-	Own        bool   // the key has its own limits; otherwise the next two fields are the group's
-	MostAtOnce uint32 // maximum number of leased messages, or UnlimitedPerKey
+	Own        bool   // the key has a limit of its own or a pause
+	MostAtOnce uint32 // maximum number of leased messages, or UnlimitedPerKey; 0 during a pause
 	PerSecond  uint32 // maximum number of starts per second or per the row's period, or UnlimitedPerKey
 	Key        string // empty for the messages without an order key in a fair group
 }
@@ -41,11 +40,23 @@ type KeyRow struct {
 // ListKeysAnswer lists the keys of a group that have their own limits, and up to MaxListedKeys other keys with the most
 // blocked messages. Keys with more blocked messages come first, and the list is truncated to fit a frame.
 //
-//wire:layout "LIST_KEYS answer" Rows PeriodsMs:optional
+//wire:layout "LIST_KEYS answer" Rows PeriodsMs:placeholder Overrides:optional
 type ListKeysAnswer struct {
 	Rows []KeyRow
 	// PeriodsMs has the period of each row's rate, or is empty if all are one second. It needs version 2.
 	PeriodsMs []uint32
+	// Overrides has an entry for each row, or is empty if no row is Own. It needs version 3.
+	Overrides []KeyOverride
+}
+
+// KeyOverride says what sets the key of a KeyRow apart from the other keys of its group.
+//
+//wire:layout OwnRunning OwnRate MostAtOnce PauseMs
+type KeyOverride struct {
+	OwnRunning bool   // the limit on leased messages is the key's own
+	OwnRate    bool   // the rate is the key's own
+	MostAtOnce uint32 // as in the row, but not 0 during a pause
+	PauseMs    uint64 // the remaining time of the key's pause, PauseForever, or 0
 }
 
 // MaxListedKeys is the maximum number of keys without their own limits in a LIST_KEYS answer.

@@ -112,6 +112,7 @@ const (
 	OpListTasks    Opcode = 0x79
 
 	OpListBlockedKeys Opcode = 0x7b
+	OpChangeLimits    Opcode = 0x6b
 
 	OpOpenWill Opcode = 0x7d
 	OpWill     Opcode = 0x7e

@@ -105,6 +105,7 @@ var opcodeTable = [256]opcodeRow{
 	OpEndBackup:       {name: "END_BACKUP", traits: repeatable | lookup},
 	OpSetFilter:       {name: "SET_FILTER", traits: writes, action: "group filter"},
 	OpSetKeyLimit:     {name: "SET_KEY_LIMIT", traits: writes, action: "group key"},
+	OpChangeLimits:    {name: "CHANGE_LIMITS", traits: writes, action: "group key"},
 	OpListKeys:        {name: "LIST_KEYS", traits: repeatable | lookup | listAnswer},
 	OpJoinTopic:       {name: "JOIN_TOPIC", traits: writes | repeatable | ofSession | asksForWork},
 	OpGiveUpQueues:    {name: "GIVE_UP_QUEUES", traits: writes | keepsAlive},

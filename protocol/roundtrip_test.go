@@ -16,7 +16,7 @@ func bodies() []Body {
 		&UnregisterRequest{}, &SendRequest{}, &SendAnswer{}, &PopRequest{}, &PopAnswer{}, &AckRequest{}, &AckAnswer{},
 		&ChangeInvisibleRequest{}, &ChangeInvisibleAnswer{}, &PeekRequest{}, &PeekAnswer{}, &CreateTopicRequest{},
 		&UpdateTopicRequest{}, &NameRequest{}, &ListTopicsAnswer{}, &GroupRules{}, &GroupRequest{}, &ListGroupsAnswer{},
-		&ShowGroupAnswer{}, &MeasureGroupAnswer{}, &ShowDemandAnswer{}, &SetKeyLimitRequest{}, &PrepareStopRequest{}, &ListKeysAnswer{}, &StatsAnswer{}, &ErrorBody{}, &SessionEnded{},
+		&ShowGroupAnswer{}, &MeasureGroupAnswer{}, &ShowDemandAnswer{}, &SetKeyLimitRequest{}, &ChangeLimitsRequest{}, &PrepareStopRequest{}, &ListKeysAnswer{}, &StatsAnswer{}, &ErrorBody{}, &SessionEnded{},
 		&RecallRequest{}, &RescheduleRequest{}, &DelayAnswer{}, &ListDelayedRequest{}, &ListDelayedAnswer{}, &ListBacklogRequest{}, &ListBacklogAnswer{},
 		&FindMessageRequest{}, &FindMessageAnswer{}, &ReportStalledRequest{}, &ReportStalledAnswer{},
 		&ListBlockedKeysRequest{}, &ListBlockedKeysAnswer{},

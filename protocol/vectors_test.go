@@ -137,7 +137,7 @@ func describe(b *strings.Builder, name string, v reflect.Value) {
 		}
 	case reflect.Slice:
 		if v.Len() == 0 && (name == "suspects" || name == "holdups" || name == "endings" || name == "counted" || name == "stalled" ||
-			name == "hand overs" || name == "duplicates" || name == "details" || name == "periods ms") { // without any there is no list
+			name == "hand overs" || name == "duplicates" || name == "details" || name == "periods ms" || name == "overrides") { // without any there is no list
 			return
 		}
 		fmt.Fprintf(b, "# %s: %d\n", name, v.Len())
@@ -681,7 +681,7 @@ func vectors() []vector {
 		answer("LIST_STEPS", OpListSteps, &ListStepsAnswer{
 			Rows:    []StepRow{{Kind: StepRun, State: StepDone, Name: "say", HasValue: true, ValueBytes: 1, Value: []byte("1")}},
 			Details: []StepDetail{{}}, Tries: []StepTries{{}}, Outputs: []StepOutput{{State: StepOutputWhole, Data: []byte("Paris.")}},
-		}).of("output"),
+		}).of("STEP_RECOVERY").of("tries").of("excused failures").of("output"),
 		request("RESUME_JOB", OpResumeJob, &ResumeJobRequest{
 			Group: "tasks", Topic: "tasks", Queue: 3, Offset: 17, MessageID: [16]byte{5, 8: 64}, FromStep: "reserve",
 		}),
@@ -758,6 +758,14 @@ func vectors() []vector {
 		answer("LIST_KEYS", OpListKeys, &ListKeysAnswer{
 			Rows: []KeyRow{{Own: true, MostAtOnce: 3, PerSecond: 20, Key: "customer 7"}}, PeriodsMs: []uint32{60_000},
 		}).of("periods"),
+		answer("LIST_KEYS", OpListKeys, &ListKeysAnswer{
+			Rows: []KeyRow{{Own: true, PerSecond: 20, Key: "customer 7"}}, PeriodsMs: []uint32{1000},
+			Overrides: []KeyOverride{{OwnRunning: true, MostAtOnce: 50, PauseMs: PauseForever}},
+		}).of("periods").of("overrides"),
+		request("CHANGE_LIMITS", OpChangeLimits, &ChangeLimitsRequest{
+			SetRate: true, Starts: 600, PeriodMs: 60_000, PauseMs: EndPause, Group: "billing", Key: "customer 7",
+		}),
+		answer("CHANGE_LIMITS", OpChangeLimits, nil),
 		request("LIST_KEYS", OpListKeys, &NameRequest{Name: "billing"}),
 		answer("LIST_KEYS", OpListKeys, &ListKeysAnswer{Rows: []KeyRow{
 			{Running: 20, Waiting: 1000, Own: true, MostAtOnce: 21, PerSecond: 22, Key: "customer 7"}, {Waiting: 1, MostAtOnce: 5, PerSecond: UnlimitedPerKey, Key: "c"},

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/admin/summary"
+	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/internal/text/plaintext"
 	"github.com/leasemq/leasemq/internal/text/timetext"
@@ -22,18 +24,21 @@ import (
 func (a *app) groupKey() *cobra.Command {
 	var running int
 	var rate keyRate
-	var pause, clear bool
+	var pause, resume, clear bool
 	c := &cobra.Command{
 		Use:   "key GROUP KEY",
 		Short: "Set or clear the limits of one order key, or pause it",
 		Long: `Sets limits for one order key of a group. They override the group's --max-per-key and
---max-key-rate, and apply at once; leased jobs continue. A limit that you omit keeps the key's
-current value, or is copied from the group. A rate without a period keeps the current period.
-Setting a limit also ends a pause of the key.
+--max-key-rate, and apply at once; leased jobs continue. A limit that you omit stays as it is: the
+key's own, or else the group's. A rate without a period keeps the current period.
+
+--pause and --resume keep the key's limits. Setting or clearing a limit also ends a pause; add
+--pause to set a limit of a key that must stay paused.
 
   leasemq group key billing customer-7 --running 20 --rate 5/s
   leasemq group key billing customer-7 --rate 100/m
   leasemq group key billing customer-7 --pause
+  leasemq group key billing customer-7 --resume
   leasemq group key billing customer-7 --clear`,
 		Args: func(c *cobra.Command, args []string) error {
 			if len(args) != 2 {
@@ -44,12 +49,18 @@ Setting a limit also ends a pause of the key.
 	}
 	flags := c.Flags()
 	c.RunE = a.asks(func(ctx context.Context, c *client.Client, args []string) error {
-		var change keyChange
+		change := keyChange{pauseMs: protocol.EndPause}
 		if pause {
-			change.running = new(0)
+			change.pauseMs = protocol.PauseForever
 		}
-		if flags.Changed("running") {
+		switch {
+		case !flags.Changed("running"):
+		case running != 0:
 			change.running = &running
+		case resume:
+			return usageError{errors.New("--running 0 pauses the key, so it cannot be combined with --resume")}
+		default:
+			change.pauseMs = protocol.PauseForever
 		}
 		if flags.Changed("rate") {
 			change.rate = &rate
@@ -68,14 +79,14 @@ Setting a limit also ends a pause of the key.
 	c.Flags().IntVar(&running, "running", 0,
 		"maximum number of leased messages of the key; 0 pauses the key, -1 is no limit")
 	c.Flags().Var(&rate, "rate", "maximum number of deliveries of the key, such as 5/s or 100/m; -1 is no limit")
-	c.Flags().BoolVar(&pause, "pause", false, "deliver no messages of the key until it gets a new limit")
-	c.Flags().BoolVar(&clear, "clear", false, "remove the key's limits, so that the group's limits apply again")
-	c.MarkFlagsOneRequired("running", "rate", "pause", "clear")
-	for _, alone := range []string{"pause", "clear"} {
-		c.MarkFlagsMutuallyExclusive(alone, "running")
-		c.MarkFlagsMutuallyExclusive(alone, "rate")
+	c.Flags().BoolVar(&pause, "pause", false, "deliver no messages of the key until --resume")
+	c.Flags().BoolVar(&resume, "resume", false, "end the pause of the key, and keep its limits")
+	c.Flags().BoolVar(&clear, "clear", false, "remove the key's limits and its pause, so that the group's limits apply again")
+	c.MarkFlagsOneRequired("running", "rate", "pause", "resume", "clear")
+	for _, other := range []string{"running", "rate", "pause", "resume"} {
+		c.MarkFlagsMutuallyExclusive("clear", other)
 	}
-	c.MarkFlagsMutuallyExclusive("pause", "clear")
+	c.MarkFlagsMutuallyExclusive("pause", "resume")
 	return c
 }
 
@@ -87,15 +98,58 @@ type keyLine struct {
 	Rate       int    `json:"max_rate"`
 	RatePerMs  int64  `json:"rate_per_ms"`
 	Own        bool   `json:"own_limit"`
+
+	OwnRunning         bool    `json:"own_max_running"`
+	OwnRate            bool    `json:"own_max_rate"`
+	Pause              pauseMs `json:"pause_ms"`
+	MaxRunningUnpaused int     `json:"max_running_unpaused"`
+}
+
+func keyLineOf(k client.Key) keyLine {
+	rate := rateOf(k.Limit)
+	line := keyLine{
+		Key: k.Key, Running: k.Running, Waiting: k.Waiting, Rate: rate.starts, RatePerMs: rate.per.Milliseconds(),
+		Own: k.Own || k.Paused, OwnRunning: k.OwnRunning, OwnRate: k.OwnRate,
+		Pause: pauseOf(k.Paused, 0), MaxRunningUnpaused: *k.Limit.Running,
+	}
+	if !k.Paused {
+		line.MaxRunning = *k.Limit.Running
+	}
+	return line
+}
+
+// limitOf says whose limits apply to the key.
+func (k keyLine) limitOf() string {
+	switch {
+	case k.OwnRunning && k.OwnRate:
+		return "the key"
+	case k.OwnRunning:
+		return "the key (leased)"
+	case k.OwnRate:
+		return "the key (rate)"
+	}
+	return "the group"
+}
+
+// state formats the column STATE.
+func (k keyLine) state() string {
+	if k.Pause == 0 {
+		return "active"
+	}
+	return "paused"
 }
 
 func (a *app) groupKeys() *cobra.Command {
 	return &cobra.Command{
 		Use:   "keys GROUP",
 		Short: "List order keys that have blocked messages or their own limits",
-		Long: `Lists every order key of a group that has its own limits, and the 100 other keys with the largest
-backlogs. BACKLOG counts a key's blocked messages and its next messages, which are ready if the key has
-room. In a fair group, it includes all its ready messages. In JSON, -1 means no limit.`,
+		Long: `Lists every order key of a group that has its own limits or a pause, and the 100 other keys with the
+largest backlogs. BACKLOG counts a key's blocked messages and its next messages, which are ready if the
+key has room. In a fair group, it includes all its ready messages. LIMIT OF says which limits are the
+key's own. STATE appears if a key is paused.
+
+In JSON, -1 means no limit, or a pause without an end. During a pause, max_running is 0, and
+max_running_unpaused has the limit.`,
 		Args: oneName("group"),
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
 			keys, err := c.Keys(ctx, args[0])
@@ -104,8 +158,7 @@ room. In a fair group, it includes all its ready messages. In JSON, -1 means no 
 			}
 			lines := make([]keyLine, 0, len(keys))
 			for _, k := range keys {
-				rate := rateOf(k.Limit)
-				lines = append(lines, keyLine{k.Key, k.Running, k.Waiting, k.Limit.Running, rate.starts, rate.per.Milliseconds(), k.Own})
+				lines = append(lines, keyLineOf(k))
 			}
 			none := "no message of %s is blocked by its order key"
 			if g, err := plumbing.ShowGroup(ctx, c, args[0]); err == nil && g.Rules.Fair {
@@ -119,17 +172,23 @@ room. In a fair group, it includes all its ready messages. In JSON, -1 means no 
 				defer a.noteHeldKeys(ctx, c, args[0])
 			}
 			return a.print(lines, func(w io.Writer) {
-				fmt.Fprintln(w, "KEY\tLEASED\tBACKLOG\tMAX LEASED\tMAX RATE\tLIMIT OF")
-				for _, k := range lines {
-					of := "the group"
-					if k.Own {
-						of = "the key"
+				showsState := slices.ContainsFunc(lines, func(k keyLine) bool { return k.Pause != 0 })
+				endLine := func(state string) {
+					if showsState {
+						fmt.Fprint(w, "\t", state)
 					}
+					fmt.Fprintln(w)
+				}
+				fmt.Fprint(w, "KEY\tLEASED\tBACKLOG\tMAX LEASED\tMAX RATE\tLIMIT OF")
+				endLine("STATE")
+				for _, k := range lines {
 					rate := limitText(k.Rate)
 					if k.Rate > 0 {
 						rate = protocol.TextOfRate(uint32(k.Rate), uint32(k.RatePerMs))
 					}
-					fmt.Fprintf(w, "%s\t%d\t%d\t%s\t%s\t%s\n", cmp.Or(plaintext.Escape(k.Key), "(no key)"), k.Running, k.Waiting, limitText(k.MaxRunning), rate, of)
+					fmt.Fprintf(w, "%s\t%d\t%d\t%s\t%s\t%s", cmp.Or(plaintext.Escape(k.Key), "(no key)"), k.Running,
+						k.Waiting, limitText(k.MaxRunningUnpaused), rate, k.limitOf())
+					endLine(k.state())
 				}
 			})
 		}),
@@ -154,11 +213,8 @@ func (a *app) noteHeldKeys(ctx context.Context, c *client.Client, group string) 
 
 // limitText formats a key's limit for a table.
 func limitText(n int) string {
-	switch n {
-	case client.NoKeyLimit:
+	if n == client.NoKeyLimit {
 		return "-"
-	case 0:
-		return "paused"
 	}
 	return strconv.Itoa(n)
 }
@@ -167,6 +223,7 @@ func limitText(n int) string {
 type keyChange struct {
 	running *int
 	rate    *keyRate
+	pauseMs uint64 // as in protocol.ChangeLimitsRequest
 }
 
 // keyRate is the rate of a key, and a flag that takes one. per is 0 if the flag names no period.
@@ -201,8 +258,7 @@ func (r *keyRate) Set(s string) error {
 	return nil
 }
 
-// changeKeyLimit sets the named limits of a key. The broker replaces both limits at once, so the other one is read
-// first: it is the key's own, or else that of the group.
+// changeKeyLimit sets the named limits of a key, and pauses or resumes it.
 func (a *app) changeKeyLimit(ctx context.Context, c *client.Client, group, key string, change keyChange) error {
 	g, err := plumbing.ShowGroup(ctx, c, group)
 	if err != nil {
@@ -212,62 +268,54 @@ func (a *app) changeKeyLimit(ctx context.Context, c *client.Client, group, key s
 	if err != nil {
 		return err
 	}
-	ofGroup := client.KeyLimit{
-		Running: groupLimit(g.Rules.MaxPerKey),
-		Rate:    groupLimit(g.Rules.MaxKeyRate), RatePer: time.Duration(g.Rules.KeyRatePerMs) * time.Millisecond,
+	var old client.Key
+	if i := slices.IndexFunc(keys, func(k client.Key) bool { return k.Key == key }); i >= 0 {
+		old = keys[i]
 	}
-	old := ofGroup
-	i := slices.IndexFunc(keys, func(k client.Key) bool { return k.Own && k.Key == key })
-	own := i >= 0
-	if own {
-		old = keys[i].Limit
-	}
-	limit := client.KeyLimit{Running: old.Running}
-	if old.Running == 0 {
-		limit.Running = ofGroup.Running
-	}
-	if change.running != nil {
-		limit.Running = *change.running
-	}
-	rate := rateOf(old)
+	limit := client.KeyLimit{Running: change.running}
 	if change.rate != nil {
-		rate = keyRate{change.rate.starts, cmp.Or(change.rate.per, rate.per)}
+		per := time.Duration(g.Rules.KeyRatePerMs) * time.Millisecond
+		if old.OwnRate {
+			per = old.Limit.RatePer
+		}
+		limit.Rate, limit.RatePer = change.rate.starts, cmp.Or(change.rate.per, per, time.Second)
 	}
-	if rate.starts == client.NoKeyLimit {
-		rate.per = time.Second
-	}
-	limit.Rate, limit.RatePer = rate.starts, rate.per
-	if err := c.SetKeyLimit(ctx, group, key, limit); err != nil {
+	whole, err := clienthook.Of(c).ChangeKey(ctx, group, key, limit, change.pauseMs)
+	if err != nil {
 		return err
 	}
 
-	switch paused := limit.Running == 0; {
-	case old.Running == 0 && !paused:
-		a.note("leasemq: this ended the pause of the key; its limits are now --running %s and --rate %s",
-			keyLimitText(limit.Running), &rate)
-	case paused && own && old.Running != 0 && old.Running != ofGroup.Running && !g.Rules.Ordered:
-		a.note("leasemq: the pause replaced the key's own limit; --running %d ends the pause and restores it", old.Running)
-	case !own && change.running == nil && limit.Running != client.NoKeyLimit:
-		a.note("leasemq: the key keeps the group's limit as its own --running %d, even if --max-per-key changes",
-			limit.Running)
-	case !own && !paused && change.rate == nil && rate.starts != client.NoKeyLimit:
-		a.note("leasemq: the key keeps the group's limit as its own --rate %s, even if --max-key-rate changes", &rate)
+	if old.Paused && change.pauseMs == protocol.EndPause && limit != (client.KeyLimit{}) {
+		a.note("leasemq: this ended the pause of the key")
 	}
-	if change.rate != nil && change.rate.per == 0 && rate.per != time.Second {
+	if whole != nil && !whole.Delete {
+		a.noteWholeLimit(whole, old)
+	}
+	if rate := rateOf(limit); rate.starts > 0 && change.rate.per == 0 && rate.per != time.Second {
 		a.note("leasemq: the rate is now %s, because the key keeps its period", &rate)
 	}
-	if g.Rules.Ordered && change.running != nil && limit.Running != 0 && limit.Running != 1 {
+	if g.Rules.Ordered && change.running != nil && *change.running != 1 {
 		a.note("leasemq: --running has no effect while the group is ordered: one message of a key runs at a time")
 	}
 	return nil
 }
 
-// groupLimit converts a rule of a group, in which 0 is no limit, to a field of client.KeyLimit.
-func groupLimit(rule uint32) int {
-	if rule == 0 {
-		return client.NoKeyLimit
+// noteWholeLimit says what a broker of 0.12 has stored for a key.
+func (a *app) noteWholeLimit(r *protocol.SetKeyLimitRequest, old client.Key) {
+	limitOf := func(n uint32) int {
+		if n == protocol.UnlimitedPerKey {
+			return client.NoKeyLimit
+		}
+		return int(n)
 	}
-	return int(rule)
+	if r.Running != 0 {
+		rate := keyRate{limitOf(r.PerSecond), time.Duration(r.PeriodMs) * time.Millisecond}
+		a.note("leasemq: a broker of 0.12 stores both limits of a key: it now has --running %s and --rate %s, "+
+			"even if the group's limits change", keyLimitText(limitOf(r.Running)), &rate)
+	} else if old.OwnRunning {
+		a.note("leasemq: in a broker of 0.12, the pause replaces the key's own limit; "+
+			"--running %d ends the pause and restores it", *old.Limit.Running)
+	}
 }
 
 func keyLimitText(n int) string {

@@ -91,14 +91,22 @@ func TestGroupKeyKeepsTheLimitThatItDoesNotName(t *testing.T) {
 		b := newBroker(t)
 		at(t, b, "", "group", "create", "g", "--max-per-key", "1", "--max-key-rate", "50")
 		for _, step := range []struct{ flags, limits, note string }{
-			{"--rate 1000", "1 1000", "keeps the group's limit as its own --running 1"},
+			{"--rate 1000", "1 1000", ""},
 			{"--running 20", "20 1000", ""},
 			{"--rate 5", "20 5", ""},
-			{"--pause", "0 5", "--running 20 ends the pause"},
-			{"--rate 7", "1 7", "ended the pause"},
-			{"--running -1", "-1 7", ""},
+			{"--pause", "0 5", ""},
+			{"--resume", "20 5", ""},
+			{"--running 0", "0 5", ""},
+			{"--rate 6 --pause", "0 6", ""},
+			{"--rate 7", "20 7", "ended the pause"},
+			{"--pause", "0 7", ""},
+			{"--running -1", "-1 7", "ended the pause"},
+			{"--pause", "0 7", ""},
 			{"--clear", "", ""},
-			{"--running 3", "3 50", "its own --rate 50"},
+			{"--pause", "0 50", ""},
+			{"--resume", "", ""},
+			{"--resume", "", ""},
+			{"--running 3", "3 50", ""},
 		} {
 			r := at(t, b, "", append([]string{"group", "key", "g", "a"}, strings.Fields(step.flags)...)...)
 			limits := ""
@@ -112,15 +120,29 @@ func TestGroupKeyKeepsTheLimitThatItDoesNotName(t *testing.T) {
 	})
 }
 
+func TestAKeyFollowsTheGroupsLimitThatItDoesNotName(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		at(t, b, "", "group", "create", "g", "--max-per-key", "1")
+		at(t, b, "", "group", "key", "g", "a", "--rate", "600/m", "--pause")
+		at(t, b, "", "group", "update", "g", "--max-per-key", "4")
+		table := strings.Join(strings.Fields(at(t, b, "", "group", "keys", "g").stdout), " ")
+		wantAll(t, table, "LIMIT OF STATE a 0 0 4 600/m the key (rate) paused")
+		wantAll(t, at(t, b, "", "group", "keys", "g", "-o", "json").stdout,
+			`"max_running":0`, `"max_running_unpaused":4`, `"own_max_running":false`, `"own_max_rate":true`, `"pause_ms":-1`)
+		fails(t, exitUsage, "--running 0 pauses", "group", "key", "g", "a", "--running", "0", "--resume", "--addr", b.Addr)
+	})
+}
+
 func TestAKeysRateKeepsItsPeriod(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		b := newBroker(t)
 		at(t, b, "", "group", "create", "g", "--max-key-rate", "20/m")
 		wantAll(t, at(t, b, "", "group", "show", "g").stdout, "20 per 1m0s")
 		for _, step := range []struct{ flags, rate, note string }{
-			{"--running 3", "20/m", "its own --rate 20/m"},
+			{"--running 3", "20/m", ""},
 			{"--rate 100/15m", "100/15m", ""},
-			{"--pause", "100/15m", "ends the pause"},
+			{"--pause", "100/15m", ""},
 			{"--rate 50", "50/15m", "keeps its period"},
 			{"--rate 5/s", "5", ""},
 			{"--rate 1/h", "1/h", ""},

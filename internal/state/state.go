@@ -198,6 +198,8 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 		st.applyKeyLimit(r, 0, h.LeaseMs)
 	case *codec.KeyRate:
 		st.applyKeyLimit(&r.KeyLimit, r.PeriodMs, h.LeaseMs)
+	case *codec.KeyOverride:
+		st.applyKeyOverride(r, h.LeaseMs)
 	case *codec.KeyHolds:
 		st.Leases.Keys.ApplyKeyHolds(r)
 	case *codec.KeyStartRow:
@@ -434,6 +436,14 @@ func (st *State) applyKeyLimit(r *codec.KeyLimit, periodMs uint32, stampMs int64
 		return
 	}
 	st.Leases.ApplyKeyLimit(r, periodMs, stampMs)
+}
+
+func (st *State) applyKeyOverride(r *codec.KeyOverride, stampMs int64) {
+	if _, ok := st.Sessions.GroupByID(r.Group); !ok {
+		st.violate("key override for unknown group %d", r.Group)
+		return
+	}
+	st.Leases.ApplyKeyOverride(r, stampMs)
 }
 
 // setKeepResults passes the time for which a group keeps results to the lease table.

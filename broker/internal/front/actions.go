@@ -172,6 +172,8 @@ func describeAction(x *actionlog.Entry, code protocol.Opcode, asked any) {
 		describeHandBack(x, r)
 	case *protocol.SetKeyLimitRequest:
 		x.Group, x.Names, x.Details = r.Group, r.Key, keyOptions(r)
+	case *protocol.ChangeLimitsRequest:
+		x.Group, x.Names, x.Details = r.Group, r.Key, limitOptions(r)
 	case *protocol.ChangeLeaseRequest:
 		x.Group, x.Topic, x.Names = r.Group, r.Topic, fmt.Sprintf("%d/%d", r.Queue, r.Offset)
 		if r.ExtendMs > 0 {
@@ -259,6 +261,28 @@ func keyOptions(r *protocol.SetKeyLimitRequest) string {
 	}
 	if r.PerSecond != protocol.UnlimitedPerKey {
 		list = append(list, "--rate "+protocol.TextOfRate(r.PerSecond, r.PeriodMs))
+	}
+	return strings.Join(list, " ")
+}
+
+// limitOptions formats a change of a key as command-line flags. It omits limits that return to those of the group.
+func limitOptions(r *protocol.ChangeLimitsRequest) string {
+	var list []string
+	if r.Running == protocol.UnlimitedPerKey {
+		list = append(list, "--running -1")
+	} else if r.Running != 0 {
+		list = append(list, fmt.Sprintf("--running %d", r.Running))
+	}
+	if r.Starts == protocol.UnlimitedPerKey {
+		list = append(list, "--rate -1")
+	} else if r.Starts != 0 {
+		list = append(list, "--rate "+protocol.TextOfRate(r.Starts, r.PeriodMs))
+	}
+	switch {
+	case r.PauseMs == protocol.PauseForever:
+		list = append(list, "--pause")
+	case r.PauseMs == protocol.EndPause && len(list) == 0: // the other flags imply it
+		list = append(list, "--resume")
 	}
 	return strings.Join(list, " ")
 }

@@ -213,6 +213,7 @@ func rights() map[protocol.Opcode]func(*leader.Request) request.Right {
 			return request.Right{Action: manageOrLook(r.DryRun), Of: group, Name: r.Group}
 		},
 		protocol.OpSetKeyLimit:     named(manage, group, func(r *protocol.SetKeyLimitRequest) string { return r.Group }),
+		protocol.OpChangeLimits:    named(manage, group, func(r *protocol.ChangeLimitsRequest) string { return r.Group }),
 		protocol.OpSubscribe:       named(manage, group, func(r *protocol.SubscribeRequest) string { return r.Group }),
 		protocol.OpNoteBroadcast:   named(consume, topic, func(r *protocol.NameRequest) string { return r.Name }),
 		protocol.OpListBlockedKeys: named(look, group, func(r *protocol.ListBlockedKeysRequest) string { return r.Group }),

@@ -192,50 +192,6 @@ func (ad *admin) deleteGroup(o *request.Request, r *protocol.NameRequest) {
 	ad.subs.groupDeleted(g.ID, subs)
 }
 
-// maxKeyLimits is how many keys, across all groups, may have their own limits.
-const maxKeyLimits = 100_000
-
-// setKeyLimit sets or deletes the limits of one key.
-func (ad *admin) setKeyLimit(o *request.Request, r *protocol.SetKeyLimitRequest) {
-	g, ok := ad.Group(o, r.Group)
-	own := ok && ad.State.Leases.Keys.HasOwnLimit(g.ID, r.Key)
-	switch {
-	case !ok, r.Delete && !own: // nothing to delete
-		return
-	case !r.Delete && g.Rules.Assigned:
-		o.Refuse(protocol.GroupModeConflict, 0, "the group has assigned queues, which are read in order, "+
-			"so it cannot limit keys: leasemq group pause stops all delivery")
-	case r.PeriodMs != 0 && o.Version < 2:
-		o.Refuse(protocol.Invalid, 0, "the period of a key's rate needs version 2 of the protocol")
-	case !own && ad.State.Leases.Keys.KeyLimits() >= maxKeyLimits:
-		o.Refuse(protocol.LimitExceeded, maxKeyLimits, fmt.Sprintf("%d keys have limits of their own", maxKeyLimits))
-	default:
-		o.Refused(ad.Tx.Admit(journal.Need{
-			Bytes: node.SmallRecordBytes, Disk: journal.ForState,
-			What: "the limits of a key",
-		}))
-	}
-	if o.Status != protocol.OK {
-		return
-	}
-	rec := codec.KeyLimit{
-		Op: codec.OpUpdate, Group: g.ID, Running: r.Running, PerSecond: r.PerSecond, Key: []byte(r.Key),
-	}
-	if r.Delete {
-		rec.Op = codec.OpDelete
-	}
-	hadKeyRules := ad.State.Leases.Keys.HasKeyRules(g.ID)
-	if r.PeriodMs != 0 {
-		ad.Tx.Append(&codec.KeyRate{PeriodMs: r.PeriodMs, KeyLimit: rec})
-	} else {
-		ad.Tx.Append(&rec)
-	}
-	if !hadKeyRules {
-		ad.keys.FindUnkeyed(g.ID)
-		ad.keys.LearnKeys(g.ID)
-	}
-}
-
 // mayChangeMode refuses to switch a group between pops and assigned queues while it has consumers, or state that an
 // assigned group cannot represent.
 func (ad *admin) mayChangeMode(o *request.Request, g *heartbeat.Group, assigned bool) bool {
@@ -248,7 +204,7 @@ func (ad *admin) mayChangeMode(o *request.Request, g *heartbeat.Group, assigned 
 		return true
 	}
 	if n := len(ad.State.Leases.Keys.OwnLimits(g.ID)); n > 0 {
-		o.Refuse(protocol.GroupModeConflict, uint64(n), fmt.Sprintf("keys of the group (%d) have limits of their own, "+
+		o.Refuse(protocol.GroupModeConflict, uint64(n), fmt.Sprintf("keys of the group (%d) have their own limits or a pause, "+
 			"which an assigned group does not support: leasemq group keys shows them, "+
 			"and leasemq group key --clear removes them", n))
 		return false

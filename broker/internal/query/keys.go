@@ -19,6 +19,8 @@ const (
 	keysSlice = 20_000
 	// maxKeysBytes bounds the rows of LIST_KEYS, so that they fit a frame.
 	maxKeysBytes = protocol.MaxFrameBytes - 4096
+	// keyRowBytes bounds what one row adds to that answer, apart from its key.
+	keyRowBytes = 40
 )
 
 // waitingKey is a key with blocked messages, and the location of one of them.
@@ -27,6 +29,8 @@ type waitingKey struct {
 	topic  uint32
 	entry  consumequeue.Entry // zero unless the index had it in memory
 	hidden bool               // the user may not see the topic
+
+	override protocol.KeyOverride // zero unless the key has a limit of its own or a pause
 }
 
 // listKeys answers with the keys that have their own limits and those with the most blocked messages. The state has
@@ -47,6 +51,12 @@ func (qs *Queries) listKeys(o *request.Request, r *protocol.NameRequest) {
 	user, version := o.User, o.Version
 	o.Lookup(&qs.FindWorkers, func() (protocol.Body, error) {
 		a := qs.keysOf(g.ID, names, user)
+		if version < 3 || !slices.ContainsFunc(a.Rows, func(k protocol.KeyRow) bool { return k.Own }) {
+			a.Overrides = nil
+			if !slices.ContainsFunc(a.PeriodsMs, protocol.IsLongPeriod) {
+				a.PeriodsMs = nil
+			}
+		}
 		if version < 2 {
 			roundToSeconds(&a)
 		}
@@ -110,6 +120,7 @@ func (qs *Queries) keysOf(group uint32, names map[uint64]string, user *access.Us
 	qs.Lock()
 	for i := range own {
 		own[i].Limit = qs.State.Leases.Keys.LimitOf(group, own[i].Hash)
+		own[i].override = qs.overrideOf(group, own[i].Hash, names[own[i].Hash])
 	}
 	qs.Unlock()
 	list := append(own, others...)
@@ -134,12 +145,20 @@ func (qs *Queries) keysOf(group uint32, names map[uint64]string, user *access.Us
 			PerSecond: cmp.Or(k.Limit.Rate.Starts, keytable.NoLimit), Key: name,
 		})
 		a.PeriodsMs = append(a.PeriodsMs, cmp.Or(k.Limit.Rate.PeriodMs, protocol.DefaultRatePerMs))
-		bytes += 32 + len(name)
-	}
-	if !slices.ContainsFunc(a.PeriodsMs, protocol.IsLongPeriod) {
-		a.PeriodsMs = nil
+		k.override.MostAtOnce = cmp.Or(k.override.MostAtOnce, k.Limit.Running)
+		a.Overrides = append(a.Overrides, k.override)
+		bytes += keyRowBytes + len(name)
 	}
 	return a
+}
+
+// overrideOf says what sets a key apart from the others of its group.
+func (qs *Queries) overrideOf(group uint32, hash uint64, key string) protocol.KeyOverride {
+	own := qs.State.Leases.Keys.OwnLimitOf(group, key)
+	return protocol.KeyOverride{
+		OwnRunning: own.Running != 0, OwnRate: own.Starts != 0, PauseMs: own.PauseEndMs,
+		MostAtOnce: qs.State.Leases.Keys.RunningAfterPause(group, hash),
+	}
 }
 
 // findOne locates a message of a key. Its topic or group may have been deleted since the key was scanned.

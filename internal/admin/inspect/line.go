@@ -467,6 +467,10 @@ func (d *describer) others(l *Line, rec codec.StateRecord) {
 		l.Group = d.names.group(r.Group)
 		d.touched.groups = append(d.touched.groups, r.Group)
 		fmt.Fprintf(&t, "%d values that workers have stated", len(r.Rules))
+	case *codec.KeyOverride:
+		l.Group = d.names.group(r.Group)
+		d.touched.groups = append(d.touched.groups, r.Group)
+		fmt.Fprintf(&t, "key %q: %s", r.Key, keyOverrideText(r))
 	case *codec.KeyRate:
 		l.Group = d.names.group(r.Group)
 		d.touched.groups = append(d.touched.groups, r.Group)
@@ -506,6 +510,24 @@ func (d *describer) others(l *Line, rec codec.StateRecord) {
 		}
 	}
 	l.Detail = t.text()
+}
+
+func keyOverrideText(r *codec.KeyOverride) string {
+	running, rate, pause := "the group's limit", "the group's rate", ""
+	if r.Running != 0 {
+		running = keyLimitText(r.Running) + " at once"
+	}
+	if r.Starts == math.MaxUint32 {
+		rate = "any rate"
+	} else if r.Starts != 0 {
+		rate = "rate " + protocol.TextOfRate(r.Starts, r.PeriodMs)
+	}
+	if r.PauseEndMs == protocol.PauseForever {
+		pause = ", paused"
+	} else if r.PauseEndMs != 0 {
+		pause = fmt.Sprintf(", paused until %d ms", r.PauseEndMs)
+	}
+	return running + ", " + rate + pause
 }
 
 func keyLimitText(n uint32) string {

@@ -56,6 +56,7 @@ func newRows() map[codec.RowKind]row {
 		codec.RowKeyStart:        new(codec.KeyStartRow),
 		codec.RowKeyHolds:        new(codec.KeyHolds),
 		codec.RowKeyLimit:        new(codec.KeyLimit),
+		codec.RowKeyOverride:     new(codec.KeyOverride),
 		codec.RowKeyRate:         new(codec.KeyRate),
 		codec.RowShare:           new(codec.Assign),
 		codec.RowMember:          new(codec.MemberRow),

@@ -547,7 +547,7 @@ func TestGroupsThatWorkInOtherWays(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := r.c.SetKeyLimit(ctx, "few", "customer 1", client.KeyLimit{Running: 1, PerSecond: client.NoKeyLimit}); err != nil {
+	if err := r.c.SetKeyLimit(ctx, "few", "customer 1", client.KeyLimit{Running: new(1), PerSecond: client.NoKeyLimit}); err != nil {
 		t.Fatal(err)
 	}
 	if err := r.c.CreateTopicWith(ctx, "orders", client.TopicOptions{Queues: 4}); err != nil {

@@ -128,7 +128,7 @@ func TestUniqueKeysSurviveAFailOver(t *testing.T) {
 func TestKeyLimitsSurviveAFailOver(t *testing.T) {
 	tell(t, nil, func(t *testing.T, s *story) {
 		must(t, s.UpdateGroupWith(s.ctx, "g", client.GroupOptions{MaxPerKey: 1}))
-		must(t, s.SetKeyLimit(s.ctx, "g", "tenant", client.KeyLimit{Running: 2, PerSecond: client.NoKeyLimit}))
+		must(t, s.SetKeyLimit(s.ctx, "g", "tenant", client.KeyLimit{Running: new(2), PerSecond: client.NoKeyLimit}))
 		for range 5 {
 			_, err := s.producer.Send(s.ctx, &client.Message{Topic: topic, OrderKey: "tenant"})
 			must(t, err)

@@ -1,12 +1,6 @@
 package keytable
 
-import (
-	"maps"
-	"math"
-	"slices"
-
-	"github.com/leasemq/leasemq/codec"
-)
+import "math"
 
 // NoLimit stands for no limit in Limit.Running, and in the numbers of a KEY_LIMIT record.
 const NoLimit = math.MaxUint32
@@ -35,28 +29,26 @@ func (r Rules) none() bool { return !r.Ordered && !r.Fair && r.PerKey == Unlimit
 // keyedGroup holds the rules of a group that has ordering, fairness, key limits or a rate.
 type keyedGroup struct {
 	Rules
-	own         map[uint64]OwnLimit // limits of individual keys, by key hash
+	own         map[uint64]OwnLimit // limits and pauses of individual keys, by key hash
 	numOwnRates int                 // how many of those limits have a rate
 
 	startedSub uint32 // slot of the subscription that got the newest start under Rate; derived
 }
 
-// OwnLimit overrides the group's default for one key. It has the numbers of its record.
-type OwnLimit struct {
-	Key             string
-	Running, Starts uint32 // NoLimit for none
-	PeriodMs        uint32 // 0 for a second
-}
-
-// limitOf returns the key's own limit, or else the group's default. It ignores Ordered.
+// limitOf returns the limit of a key, with Running 0 during a pause. It ignores Ordered.
 func (g *keyedGroup) limitOf(hash uint64) Limit {
 	if hash == NoKey {
 		return Unlimited
 	}
-	if own, ok := g.own[hash]; ok {
-		return Limit{own.Running, KeyRate(own.Starts, own.PeriodMs)}
+	own, ok := g.own[hash]
+	if !ok {
+		return g.PerKey
 	}
-	return g.PerKey
+	limit := own.over(g.PerKey)
+	if own.IsPaused() {
+		limit.Running = 0
+	}
+	return limit
 }
 
 // HasKeyRules reports whether a group has ordering, fairness, key limits or a rate.
@@ -119,47 +111,6 @@ func (t *Table) SetRules(group uint32, rules Rules, stampMs int64) {
 	t.recheckAllKeys()
 }
 
-// ApplyLimit applies a KEY_LIMIT record, which sets or deletes the limit of one key, at stampMs on the lease clock.
-// periodMs is 0 unless it is part of a KEY_RATE record.
-func (t *Table) ApplyLimit(r *codec.KeyLimit, periodMs uint32, stampMs int64) {
-	g, hash := t.keyedGroups[r.Group], codec.TagHash(string(r.Key))
-	old, known := OwnLimit{}, false
-	hadLongWait := t.LimitOf(r.Group, hash).Rate.PeriodMs != 0
-	if g != nil {
-		old, known = g.own[hash]
-	}
-	switch {
-	case r.Op == codec.OpDelete && known:
-		t.keyLimits--
-		t.keyLimitBytes -= int64(len(r.Key))
-		delete(g.own, hash)
-	case r.Op == codec.OpUpdate:
-		g = t.ensureKeyedGroup(r.Group)
-		if !known {
-			t.keyLimits++
-			t.keyLimitBytes += int64(len(r.Key))
-		}
-		if r.PerSecond != NoLimit {
-			g.numOwnRates++
-		}
-		g.own[hash] = OwnLimit{string(r.Key), r.Running, r.PerSecond, periodMs}
-	default:
-		t.violate("limit of key %q of group %d: operation %d is unknown or deletes a limit that does not exist",
-			r.Key, r.Group, r.Op)
-		return
-	}
-	if known && old.Starts != NoLimit {
-		g.numOwnRates--
-	}
-	t.dropKeyedGroupIfUnused(r.Group)
-	if k := t.keys.Find(r.Group, hash); k != 0 {
-		if hadLongWait {
-			t.shortenWait(k, stampMs)
-		}
-		t.refreshKey(k)
-	}
-}
-
 // ensureKeyedGroup returns the rules of a group, and registers the group with empty ones if necessary.
 func (t *Table) ensureKeyedGroup(group uint32) *keyedGroup {
 	if t.keyedGroups[group] == nil {
@@ -186,27 +137,6 @@ func (t *Table) DropRules(group uint32) {
 		delete(t.keyedGroups, group)
 	}
 }
-
-// HasOwnLimit reports whether a key has a limit that overrides the default of its group.
-func (t *Table) HasOwnLimit(group uint32, key string) bool {
-	g := t.keyedGroups[group]
-	if g == nil {
-		return false
-	}
-	_, ok := g.own[codec.TagHash(key)]
-	return ok
-}
-
-// OwnLimits returns the limits of a group's individual keys, in no particular order.
-func (t *Table) OwnLimits(group uint32) (list []OwnLimit) {
-	if g := t.keyedGroups[group]; g != nil {
-		list = slices.Collect(maps.Values(g.own))
-	}
-	return list
-}
-
-// KeyLimits returns the number of keys, in all groups, that have a limit of their own.
-func (t *Table) KeyLimits() int { return t.keyLimits }
 
 // LimitOf returns the effective limit of a key: its own or the group's default, with Running at most 1 in an ordered
 // group.

@@ -43,7 +43,7 @@ func (t *Table) shortenWaits(group uint32, stampMs int64) {
 	own := t.keyedGroups[group].own
 	for k := uint32(1); k < t.keys.Rows.End(); k++ {
 		if key := t.keys.Rows.At(k); t.keys.Rows.Used(k) && key.group == group && key.hash != wholeGroup {
-			if _, isOwn := own[key.hash]; !isOwn {
+			if own[key.hash].Starts == 0 {
 				t.shortenWait(k, stampMs)
 			}
 		}

@@ -14,6 +14,8 @@ import (
 type View struct {
 	// Limits has the limits of individual keys, sorted by group and key. PeriodMs is 0 for a second.
 	Limits []codec.KeyRate
+	// Overrides has those limits and pauses that a KEY_OVERRIDE record has set, in the same order.
+	Overrides []codec.KeyOverride
 
 	cursors    *slab.Slab[cursor]
 	keyQueues  *slab.Slab[keyQueue]
@@ -28,8 +30,9 @@ type View struct {
 
 // Freeze returns a view of the current state. The view is valid until Thaw, and only one can exist at a time.
 func (t *Table) Freeze() *View {
+	limits, overrides := t.keyLimitRecords()
 	return &View{
-		Limits: t.keyLimitRecords(), cursors: t.cursors.Freeze(), keyQueues: t.keyQueues.Freeze(),
+		Limits: limits, Overrides: overrides, cursors: t.cursors.Freeze(), keyQueues: t.keyQueues.Freeze(),
 		keys: t.keys.Rows.Freeze(), keyMembers: t.keyMembers.Rows.Freeze(), holds: t.holds.rows.Freeze(),
 		index: t.index.Freeze(), grantedMs: t.grantedMs,
 	}
@@ -82,19 +85,23 @@ func (v *View) EachBlocked(ci uint32, visit func(offset, hash uint64) bool) {
 	v.index.Walk(&v.cursors.At(ci).blocked, func(offset uint64, l uint32) bool { return visit(offset, v.hashOf(l)) })
 }
 
-// keyLimitRecords returns the limits of individual keys as records, sorted by group and key.
-func (t *Table) keyLimitRecords() []codec.KeyRate {
-	list := make([]codec.KeyRate, 0, t.keyLimits)
+// keyLimitRecords returns the limits and pauses of individual keys as the records that have set them, sorted by group
+// and key.
+func (t *Table) keyLimitRecords() (limits []codec.KeyRate, overrides []codec.KeyOverride) {
 	for _, group := range slices.Sorted(maps.Keys(t.keyedGroups)) {
-		from := len(list)
-		for _, own := range t.keyedGroups[group].own {
-			list = append(list, codec.KeyRate{PeriodMs: own.PeriodMs, KeyLimit: codec.KeyLimit{
+		list := t.OwnLimits(group)
+		slices.SortFunc(list, func(a, b OwnLimit) int { return cmp.Compare(a.Key, b.Key) })
+		for _, own := range list {
+			if !own.fromKeyLimit {
+				overrides = append(overrides, own.Record(group))
+				continue
+			}
+			limits = append(limits, codec.KeyRate{PeriodMs: own.PeriodMs, KeyLimit: codec.KeyLimit{
 				Op: codec.OpUpdate, Group: group, Running: own.Running, PerSecond: own.Starts, Key: []byte(own.Key),
 			}})
 		}
-		slices.SortFunc(list[from:], func(a, b codec.KeyRate) int { return slices.Compare(a.Key, b.Key) })
 	}
-	return list
+	return limits, overrides
 }
 
 // pendingStarts returns the next start of each key whose rate can still delay a message, sorted by group and key hash.
@@ -121,7 +128,12 @@ func (t *Table) Hash(put func(...uint64)) {
 	for _, h := range sortedHolds(t.holds.rows) {
 		put(h.Session, h.Token, uint64(h.Queue), h.Offset, uint64(h.Group), h.Key, uint64(h.UntilMs))
 	}
-	for _, own := range t.keyLimitRecords() {
+	limits, overrides := t.keyLimitRecords()
+	for _, own := range overrides {
+		put(uint64(own.Group), codec.TagHash(string(own.Key)), uint64(own.Running)<<32|uint64(own.Starts),
+			uint64(own.PeriodMs), own.PauseEndMs)
+	}
+	for _, own := range limits {
 		put(uint64(own.Group), codec.TagHash(string(own.Key)), uint64(own.Running)<<32|uint64(own.PerSecond))
 		if own.PeriodMs != 0 {
 			put(uint64(own.PeriodMs))
@@ -133,7 +145,7 @@ func (t *Table) Hash(put func(...uint64)) {
 var (
 	keysRowBytes  = codec.RowBytes(&codec.KeysRow{})
 	keyedBytes    = codec.RowBytes(&codec.KeysRow{Messages: make([]codec.KeyedMessage, 1)}) - keysRowBytes
-	limitRowBytes = codec.RowBytes(&codec.KeyRate{})
+	limitRowBytes = max(codec.RowBytes(&codec.KeyRate{}), codec.RowBytes(&codec.KeyOverride{}))
 	holdRowBytes  = codec.RowBytes(&codec.KeyHolds{Holds: make([]codec.KeyHold, 1)})
 	startRowBytes = codec.RowBytes(&codec.KeyStartRow{})
 )

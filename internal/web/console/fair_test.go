@@ -19,7 +19,7 @@ func TestFairGroupShowsItsLargestBacklogs(t *testing.T) {
 	}
 	must(nil, w.Client.CreateTopicWith(ctx, "tenants", client.TopicOptions{Queues: 2}))
 	w.Act("create-group", url.Values{"name": {"fair"}, "topic": {"tenants"}, "fair": {"yes"}}, 200, new(any))
-	must(nil, w.Client.SetKeyLimit(ctx, "fair", "paused", client.KeyLimit{PerSecond: client.NoKeyLimit}))
+	must(nil, w.Client.PauseKey(ctx, "fair", "paused"))
 	for key, n := range map[string]int{"big": 9, "": 5, "paused": 2} {
 		must(w.Client.Producer(client.ProducerOptions{}).SendBatch(ctx, "tenants", slices.Repeat([]*client.Message{{OrderKey: key}}, n)))
 	}

@@ -1,0 +1,91 @@
+package leader
+
+import (
+	"fmt"
+
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/heartbeat"
+	"github.com/leasemq/leasemq/internal/storage/journal"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// maxKeyLimits is how many keys, across all groups, may have their own limits or a pause.
+const maxKeyLimits = 100_000
+
+// setKeyLimit replaces or deletes the limits and the pause of one key.
+func (ad *admin) setKeyLimit(o *request.Request, r *protocol.SetKeyLimitRequest) {
+	g, ok := ad.Group(o, r.Group)
+	if !ok || r.Delete && !ad.State.Leases.Keys.HasOwnLimit(g.ID, r.Key) { // nothing to delete
+		return
+	}
+	rec := codec.KeyLimit{
+		Op: codec.OpUpdate, Group: g.ID, Running: r.Running, PerSecond: r.PerSecond, Key: []byte(r.Key),
+	}
+	if r.Delete {
+		rec.Op = codec.OpDelete
+	}
+	switch {
+	case r.PeriodMs == 0:
+		o.Refused(ad.writeKeyLimit(&g, r.Key, &rec))
+	case o.Version < 2:
+		o.Refuse(protocol.Invalid, 0, "the period of a key's rate needs version 2 of the protocol")
+	default:
+		o.Refused(ad.writeKeyLimit(&g, r.Key, &codec.KeyRate{PeriodMs: r.PeriodMs, KeyLimit: rec}))
+	}
+}
+
+// changeLimits serves CHANGE_LIMITS.
+func (ad *admin) changeLimits(o *request.Request, r *protocol.ChangeLimitsRequest) {
+	g, ok := ad.Group(o, r.Group)
+	if !ok {
+		return
+	}
+	if ad.Journal.Format() < codec.KeyOverridesFormat {
+		o.Refuse(protocol.Unsupported, 0, "the limits and the pause of a key can change separately only "+
+			"when all nodes of the cluster run version 0.13 or later: upgrade them")
+		return
+	}
+	old := ad.State.Leases.Keys.OwnLimitOf(g.ID, r.Key)
+	own := old
+	if r.SetRunning {
+		own.Running = r.Running
+	}
+	if r.SetRate {
+		own.Starts, own.PeriodMs = r.Starts, r.PeriodMs
+	}
+	switch r.PauseMs {
+	case protocol.EndPause:
+		own.PauseEndMs = 0
+	case protocol.PauseForever:
+		own.PauseEndMs = protocol.PauseForever
+	}
+	if own != old {
+		o.Refused(ad.writeKeyLimit(&g, r.Key, new(own.Record(g.ID))))
+	}
+}
+
+// writeKeyLimit appends a record that changes the limits or the pause of a key, or returns a refusal.
+func (ad *admin) writeKeyLimit(g *heartbeat.Group, key string, rec codec.StateRecord) error {
+	keys := ad.State.Leases.Keys
+	switch isNew := !keys.HasOwnLimit(g.ID, key); {
+	case isNew && g.Rules.Assigned:
+		return request.Refusal(protocol.GroupModeConflict, 0, "the group has assigned queues, which are read in "+
+			"order, so it cannot limit keys: leasemq group pause stops all delivery")
+	case isNew && keys.KeyLimits() >= maxKeyLimits:
+		return request.Refusal(protocol.LimitExceeded, maxKeyLimits,
+			fmt.Sprintf("%d keys have limits of their own or a pause", maxKeyLimits))
+	}
+	need := journal.Need{Bytes: node.SmallRecordBytes, Disk: journal.ForState, What: "the limits of a key"}
+	if err := ad.Tx.Admit(need); err != nil {
+		return err
+	}
+	hadKeyRules := keys.HasKeyRules(g.ID)
+	ad.Tx.Append(rec)
+	if !hadKeyRules {
+		ad.keys.FindUnkeyed(g.ID)
+		ad.keys.LearnKeys(g.ID)
+	}
+	return nil
+}
