@@ -153,6 +153,109 @@ def with_cleanup(job):
         clean_up()
 
 
+def in_finally(job):
+    job.lock.acquire()
+    try:
+        job.note("began")
+    finally:
+        job.block()
+        with contextlib.suppress(ValueError):
+            int("")
+        job.lock.release()
+        job.is_clean = True
+    job.note("went on")
+
+
+def in_finally_after_an_error(job):
+    def close():
+        job.block()
+        job.note("cleanup")
+
+    def fail():
+        job.lock.acquire()
+        try:
+            job.note("began")
+            raise OSError
+        finally:
+            close()
+            job.lock.release()
+
+    with contextlib.suppress(OSError):
+        fail()
+    job.note("went on")
+
+
+def in_finally_inside_with(job):
+    with job.lock:
+        try:
+            job.note("began")
+        finally:
+            job.block()
+            job.note("cleanup")
+    job.note("went on")
+
+
+def in_except(job):
+    try:
+        job.note("began")
+        raise OSError
+    except OSError:
+        job.block()
+        job.note("went on")
+
+
+def in_bare_except(job):
+    try:
+        job.note("began")
+        raise OSError
+    except:  # noqa: E722
+        job.block()
+        job.note("went on")
+
+
+def in_own_enter(job):
+    class Slot:
+        def __enter__(self):
+            LIBRARY["acquire"](job)
+            return self
+
+        def __exit__(self, *_):
+            job.lock.release()
+
+    job.note("began")
+    with Slot():
+        job.note("went on")
+
+
+def in_own_exit(job):
+    class Slot:
+        def __enter__(self):
+            job.lock.acquire()
+
+        def __exit__(self, *_):
+            job.block()
+            job.lock.release()
+
+    with Slot():
+        job.note("began")
+    job.note("went on")
+
+
+def in_own_generator(job):
+    @contextlib.contextmanager
+    def slot():
+        LIBRARY["acquire"](job)
+        lock = job.lock
+        try:
+            yield
+        finally:
+            lock.release()
+
+    job.note("began")
+    with slot():
+        job.note("went on")
+
+
 def with_fallback(job):
     try:
         job.note("began")
@@ -195,6 +298,14 @@ def returning(job):
         (in_enter, []),
         (in_last_call, ["cleanup"]),
         (with_cleanup, ["cleanup", "cleanup"]),
+        (in_finally, []),
+        (in_finally_inside_with, ["cleanup"]),
+        (in_finally_after_an_error, ["cleanup"]),
+        (in_except, []),
+        (in_bare_except, []),
+        (in_own_enter, []),
+        (in_own_exit, []),
+        (in_own_generator, []),
         (with_fallback, []),
         (in_stream, []),
         (in_agent, []),

@@ -3,7 +3,8 @@
 PyThreadState_SetAsyncExc could strike anywhere: in a lock or a connection pool that other jobs share, in the middle of
 a line to ``leasemq work``, or in the thread's next job. A callback of sys.monitoring runs in the job's own thread, and
 knows where it is. It raises only in the application's code, and only where the ``finally`` and ``with`` blocks that
-surround the blocking call still run. Nothing is monitored while no job is interrupted.
+surround the blocking call still run. It never cuts such cleanup short, because the process keeps whatever that leaks.
+Nothing is monitored while no job is interrupted.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import sys
 import threading
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from itertools import pairwise
 from types import CodeType, FrameType
 
 from .._branches import current_task
@@ -26,6 +28,8 @@ _EVENTS = sys.monitoring.events
 _UNASSIGNED_TOOL_IDS = (4, 3)
 _CALLS = frozenset(("CALL", "CALL_KW", "CALL_FUNCTION_EX", "FOR_ITER"))
 _WITHOUT_EFFECT = frozenset(("POP_TOP", "STORE_FAST", "STORE_DEREF", "NOP"))
+_OF_EXCEPT_OR_WITH = frozenset(("CHECK_EXC_MATCH", "CHECK_EG_MATCH", "WITH_EXCEPT_START"))
+_UNINTERRUPTED = frozenset(("__enter__", "__exit__", "__aenter__", "__aexit__", "__del__"))
 
 
 class _Points:
@@ -38,12 +42,24 @@ class _Points:
         self.loops = {i.offset for i in instructions if i.opname == "JUMP_BACKWARD"}
         self.after_calls: set[int] = set()
         self.last_calls: set[int] = set()  # as in "try: return call()", where only the cleanup follows
+        self.finally_lines = {*self._find_finally_lines(instructions)}
         for index, call in enumerate(instructions):
-            if call.opname in _CALLS:
+            may_end_finally = call.line_number in self.finally_lines and call.opname.startswith("STORE_")
+            if call.opname in _CALLS or may_end_finally:
                 if (point := self._point_after(instructions, index)) is not None:
                     self.after_calls.add(point)
                 else:
                     self.last_calls.add(call.offset)
+
+    def _find_finally_lines(self, instructions: list[dis.Instruction]) -> Iterator[int]:
+        """The compiler writes a ``finally`` block once for each exit. The copy for exceptions is a handler."""
+        handlers = {i.offset: [*self._handlers_of(i.offset)] for i in instructions}
+        for start, first in pairwise(instructions):
+            if start.opname == "PUSH_EXC_INFO" and first.opname != "POP_TOP":  # that begins a bare except
+                own = handlers[start.offset][0]
+                body = [i for i in instructions if own in handlers[i.offset] and start.offset not in handlers[i.offset]]
+                if not any(i.opname in _OF_EXCEPT_OR_WITH and handlers[i.offset][0] == own for i in body):
+                    yield from (i.line_number for i in body if i.line_number and i is not start)
 
     def _point_after(self, instructions: list[dis.Instruction], index: int) -> int | None:
         """Returns the latest point before the code has any effect. After ``lock.acquire()``, that is in the ``try``."""
@@ -139,8 +155,7 @@ class Interrupter:
         frame = sys._getframe(1)
         if not any(errorplace.is_application(frame, target.package) for target in self._targets.copy().values()):
             return sys.monitoring.DISABLE
-        if code.co_name not in ("__exit__", "__aexit__", "__del__"):
-            self._interrupt(frame)
+        self._interrupt(frame)
         return None
 
     def _on_raise(self, code: CodeType, offset: int, error: BaseException) -> None:
@@ -156,10 +171,17 @@ class Interrupter:
                 continue
             if _in_event_loop() and owner not in (thread, current_task()):
                 return  # a task that a job has started may serve other jobs too
-            if errorplace.is_application(frame, target.package) and not target.is_cleaning_up(frame):
+            if not errorplace.is_application(frame, target.package) or target.is_cleaning_up(frame):
+                continue
+            if not any(map(self._must_finish, _and_callers(frame))):
                 target.told.add(thread)
                 attempt.noticed = True
                 raise Cancelled(attempt.cause)
+
+    def _must_finish(self, frame: FrameType) -> bool:
+        """Reports whether a frame is in a ``finally`` block, or enters or leaves a context manager."""
+        points = self._points.get(frame.f_code)
+        return frame.f_code.co_name in _UNINTERRUPTED or bool(points and frame.f_lineno in points.finally_lines)
 
 
 def _frames_of_threads() -> Iterator[FrameType]:
