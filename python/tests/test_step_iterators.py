@@ -5,6 +5,7 @@ import itertools
 import sys
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Generator, Iterable, Iterator
 from dataclasses import dataclass
+from unittest.mock import AsyncMock, MagicMock
 from uuid import UUID
 
 import pydantic
@@ -210,3 +211,8 @@ TYPED = """
 @both_type_checkers
 def test_type_checkers_know_that_an_iterator_gives_a_list(tmp_path, checker):
     check_types(tmp_path, checker, TYPED)
+
+
+def test_a_mock_is_no_iterator():
+    assert step.run("mail", send := MagicMock()) is send.return_value
+    assert asyncio.run(step.arun("mail", send := AsyncMock())) is send.return_value

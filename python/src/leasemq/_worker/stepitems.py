@@ -1,6 +1,7 @@
 """Reads the iterator that the function of a step has returned. Its code is a part of that function."""
 
 import dataclasses
+import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Generator, Iterator
 from itertools import islice
 from typing import Any, TypeIs
@@ -12,15 +13,17 @@ MAX_ITEMS = MAX_VALUE_BYTES // 2
 
 
 def is_iterator(value: object) -> TypeIs[Iterator[Any]]:
-    return isinstance(value, Iterator) and not _has_fields(value)
+    return isinstance(value, Iterator) and not _is_more_than_items(value)
 
 
 def is_async_iterator(value: object) -> TypeIs[AsyncIterator[Any]]:
-    return isinstance(value, AsyncIterator) and not _has_fields(value)
+    return isinstance(value, AsyncIterator) and not _is_more_than_items(value)
 
 
-def _has_fields(value: object) -> bool:
-    """A dataclass or a model is saved by its fields, even if it can also be iterated."""
+def _is_more_than_items(value: object) -> bool:
+    """A dataclass or a model is saved by its fields, even if it can also be iterated. A MagicMock has every method."""
+    if (mock := sys.modules.get("unittest.mock")) and isinstance(value, mock.NonCallableMock):
+        return True
     return dataclasses.is_dataclass(value) or hasattr(type(value), "__pydantic_fields__")
 
 
