@@ -192,8 +192,22 @@ func (d *Delivery) noteStoredOutputs(steps []Step, outputs []protocol.StepOutput
 				s.stored[step.Name], s.order = outputs[i], append(s.order, step.Name)
 			}
 		}
+		s.leaveRoomForNewOutput()
 		return r.isIncomplete() != wasIncomplete
 	})
+}
+
+// leaveRoomForNewOutput gives up the replay of saved output that is both incomplete and large. It would otherwise use up
+// the limit of every further attempt, so that a long chat could never stream again.
+func (s *stepOutputs) leaveRoomForNewOutput() {
+	numBytes, isPartial := 0, false
+	for _, output := range s.stored {
+		numBytes += len(output.Data)
+		isPartial = isPartial || output.State == protocol.StepOutputPartial
+	}
+	if isPartial && numBytes > MaxOutputBytes/2 {
+		s.stored, s.order, s.lacksSome = nil, nil, true
+	}
 }
 
 // stepOutputInternals has the operations by which package attempt keeps the output in step with the job's steps.

@@ -227,7 +227,7 @@ func TestOutputBeyondItsQuotaFailsNoStep(t *testing.T) {
 	onBroker(t, func(w *world) {
 		job := w.start(func(ctx context.Context) (string, error) {
 			return "done", errors.Join(
-				say(ctx, "a", half), say(ctx, "b", half), say(ctx, "c", "excess"), step.Sleep(ctx, "replay", nap),
+				say(ctx, "a", half), step.Sleep(ctx, "replay", nap), say(ctx, "b", half), say(ctx, "c", "excess"),
 			)
 		})
 		r := w.follow(job)
@@ -243,6 +243,24 @@ func TestOutputBeyondItsQuotaFailsNoStep(t *testing.T) {
 			return "", say(ctx, "fallback", "Paris.")
 		})
 		w.follow(job).endsWith("Paris.")
+	})
+}
+
+func TestAJobThatHasExceededItsQuotaStillStreamsNewOutput(t *testing.T) {
+	half := strings.Repeat("x", client.MaxOutputBytes/2)
+	onBroker(t, func(w *world) {
+		job := w.start(func(ctx context.Context) (string, error) {
+			return "done", errors.Join(
+				say(ctx, "a", half), say(ctx, "b", half), say(ctx, "c", "excess"), step.Sleep(ctx, "first", nap),
+				say(ctx, "d", "One answer."), step.Sleep(ctx, "second", nap), say(ctx, "e", "The next answer."),
+			)
+		})
+		r := w.follow(job)
+		w.wantResult(job, "done")
+		<-r.done
+		if r.shows("The next answer."); !r.isIncomplete {
+			w.Error("the reader is not told that output is missing")
+		}
 	})
 }
 

@@ -92,6 +92,34 @@ SOURCE = """
         step.call("tool", stock.message())
 
     @app.task(steps=True)
+    async def forwarded() -> None:
+        tokens = asyncio.Queue()
+
+        async def forward() -> None:
+            while True:
+                say(await tokens.get())
+                tokens.task_done()
+
+        async def ask(text: str) -> None:
+            tokens.put_nowait(text)
+            await tokens.join()
+
+        forwarding = asyncio.create_task(forward())
+        try:
+            await step.arun("look", ask, "Let me look. ")
+            await step.acall("tool", stock.message())
+            await step.arun("answer", ask, "It is in stock.")
+        finally:
+            forwarding.cancel()
+
+    @app.task(steps=True)
+    def chatty() -> None:
+        step.run("a", say, "x" * (1 << 20))
+        step.run("b", say, "excess")
+        step.call("tool", stock.message())
+        step.run("c", say, "The next answer.")
+
+    @app.task(steps=True)
     def ambiguous() -> None:
         both = threading.Barrier(2)
 
@@ -115,6 +143,7 @@ TEXTS = {
     "branches": "one two",
     "outlasted": "Paris.",
     "threaded": "Let me look.",
+    "forwarded": "Let me look. It is in stock.",
 }
 
 
@@ -152,6 +181,13 @@ def test_in_a_test_queue(project):
         assert {name: read(module["app"].follow(job.id)) for name, job in jobs.items()} == TEXTS
         with pytest.raises(leasemq.OutputLost):
             read(module["app"].follow(module["ambiguous"].send().id))
+
+
+def test_a_job_that_has_exceeded_its_quota_still_streams_in_a_test_queue(project):
+    module, chunks = load(project), []
+    with inline(module["app"], restarts=False), pytest.raises(leasemq.OutputLost):
+        chunks.extend(module["app"].follow(module["chatty"].send().id))
+    assert read(chunks) == "The next answer."
 
 
 def test_saved_output_survives_a_restart_of_the_broker(project, broker, sender, request):

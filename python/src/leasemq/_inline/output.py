@@ -47,9 +47,11 @@ class InlineOutput:
 
     def begin_attempt(self) -> None:
         with self._lock:
-            self._parts, self._sizes, self._unreached = [], {}, self._saved.copy()
-            self.is_incomplete = bool(self.unsure)
-            if not self._saved:
+            # As on a worker, saved output that has exceeded the limit makes room for new output.
+            has_exceeded = sum(map(len, self._saved.values())) > MAX_OUTPUT_BYTES
+            self._parts, self._sizes, self._unreached = [], {}, {} if has_exceeded else self._saved.copy()
+            self.is_incomplete = has_exceeded or bool(self.unsure)
+            if not self._unreached:
                 self.restart()
 
     def end_attempt(self) -> None:

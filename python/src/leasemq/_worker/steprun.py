@@ -176,7 +176,10 @@ class Run:
 
     def __enter__(self) -> None:
         link = self._job._link if self._job else None
-        self._output = TryOutput(link.running_tries, self._name) if isinstance(link, Attempt) else None
+        self._output = None
+        if isinstance(link, Attempt) and (steps := self._steps):
+            is_called_by_job = steps.branch is steps.root and steps.own.is_root()
+            self._output = TryOutput(link.running_tries, self._name, is_called_by_job)
         self._output_token = running_output.set(self._output)
         self._try_token = running_try.set((self._job, self._is_last_try))
         self._token, self._started = running_step.set((self._job, self._name)), time.monotonic()
