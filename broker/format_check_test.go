@@ -159,7 +159,7 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 	case codec.TypeStep:
 		var r codec.Step
 		decode(&r)
-		if r.Op > codec.StepRestoreFailures || r.OutputState != 0 {
+		if r.Op > codec.StepRestoreFailures || r.OutputState != 0 || r.Kind == uint8(protocol.StepRun) && r.FailedMs() != 0 {
 			return 16
 		}
 		if r.Op > codec.StepCopy || r.Op == codec.StepClose && r.FromResult != 0 || len(r.Key) > 0 && r.Kind != uint8(protocol.StepChild) {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -98,9 +99,10 @@ type jobPages struct {
 // listedJob is a row of a page.
 type listedJob struct {
 	DeadLetter
-	left    time.Duration // until the next attempt of a retrying job
-	awaited protocol.AwaitedStep
-	signal  string
+	left          time.Duration // until the next attempt of a retrying job
+	awaited       protocol.AwaitedStep
+	signal        string
+	awaitsSeveral bool
 }
 
 func (c *Client) jobPages(op protocol.Opcode, group string, q DeadQuery) *jobPages {
@@ -169,6 +171,7 @@ func (p *jobPages) next(ctx context.Context) ([]listedJob, error) {
 			if i < len(answer.Signals) {
 				job.signal = answer.Signals[i]
 			}
+			job.awaitsSeveral = slices.Contains(answer.Several, uint16(i))
 			page = append(page, job)
 		}
 		if answer.Rows[i].MessageID == p.q.ID {
@@ -213,7 +216,12 @@ func (p *jobPages) ask(ctx context.Context) (*protocol.ListOpenAnswer, error) {
 	p.request.Page.Bodies = p.q.Messages || p.q.Filter != nil
 	answer := new(protocol.ListOpenAnswer)
 	if p.op == protocol.OpListOpen {
-		return answer, p.c.link.roundTripAliased(ctx, p.op, &p.request, answer)
+		x := p.c.link.newCall(p.op, 0, 1<<minFrameClass)
+		x.frame.b = p.request.Append(x.frame.b)
+		if p.request.WithSeveral {
+			x.version3Bytes = 1
+		}
+		return answer, p.c.link.doAliased(ctx, x, answer)
 	}
 	var dead protocol.ListDeadAnswer
 	if err := p.c.link.roundTripAliased(ctx, p.op, &p.request.Page, &dead); err != nil {

@@ -27,6 +27,8 @@ type SuspendedJob struct {
 	Kind   StepKind      // StepSleep, StepWait or StepGather
 	Left   time.Duration // of the step's sleep or time-out; 0 if it has none
 	Signal string        // the name of the signal that a wait takes; otherwise empty
+	// WaitsForSeveral says that the job also waits for earlier steps, which Client.ListSteps marks as Awaited.
+	WaitsForSeveral bool
 }
 
 // SuspendedQuery selects the suspended jobs of a group that match all nonzero fields.
@@ -49,6 +51,7 @@ func (c *Client) SuspendedJobs(ctx context.Context, group string, q SuspendedQue
 		}
 		p := c.jobPages(protocol.OpListOpen, group, DeadQuery{Topic: q.Topic, Tag: q.Tag, AnswerWithin: q.AnswerWithin})
 		p.request.Suspended, p.over = true, !slices.ContainsFunc(rows, func(b Backlog) bool { return b.Suspended > 0 })
+		p.request.WithSeveral = true
 		for x, err := range p.all(ctx) {
 			if err != nil {
 				yield(nil, err)
@@ -57,6 +60,7 @@ func (c *Client) SuspendedJobs(ctx context.Context, group string, q SuspendedQue
 			job := &SuspendedJob{
 				ID: x.ID, Topic: x.Topic, Queue: x.Queue, Offset: x.Offset, Key: x.Key, Tag: x.Tag, BornAt: x.BornAt,
 				SuspendedAt: x.DiedAt, Step: x.awaited.Name, Kind: StepKind(x.awaited.Kind), Left: x.left,
+				WaitsForSeveral: x.awaitsSeveral,
 			}
 			if job.Kind == StepWait {
 				job.Signal = cmp.Or(x.signal, job.Step)

@@ -129,6 +129,13 @@ type Step struct {
 	Output      Blob
 }
 
+// FailedMs returns when the function of a step has failed, if that was before AddedMs, and otherwise 0. The record of a
+// function has no other use for GatherHash, which holds this time since format version 16.
+func (r *Step) FailedMs() int64 { return int64(r.GatherHash) }
+
+// SetFailedMs sets FailedMs.
+func (r *Step) SetFailedMs(ms int64) { r.GatherHash = uint64(ms) }
+
 // StepFieldBytes is the length of the payload of a STEP record without its name, key, value and output.
 const StepFieldBytes = 118
 

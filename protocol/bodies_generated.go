@@ -2543,6 +2543,13 @@ func (m *ListOpenAnswer) Append(dst []byte) []byte {
 	for i := range m.Signals {
 		dst = appendShort(dst, m.Signals[i])
 	}
+	if len(m.Several) == 0 {
+		return dst
+	}
+	dst = appendCount(dst, len(m.Several))
+	for i := range m.Several {
+		dst = appendU16(dst, m.Several[i])
+	}
 	return dst
 }
 
@@ -2616,8 +2623,21 @@ func (m *ListOpenAnswer) Decode(b []byte) error {
 			r.entry("signals", i)
 			r.text("signal", MaxFieldBytes, &m.Signals[i])
 		}
+		r.list = ""
 		if len(m.Signals) == 0 {
 			r.fail(Invalid, "signals", 0, "is present but empty")
+		}
+	}
+	if len(r.b) == 0 {
+		m.Several = m.Several[:0]
+	} else {
+		m.Several = resize(m.Several, r.count("several", 2, 0))
+		for i := range m.Several {
+			r.entry("several", i)
+			m.Several[i] = r.u16("row")
+		}
+		if len(m.Several) == 0 {
+			r.fail(Invalid, "several", 0, "is present but empty")
 		}
 	}
 	return r.done()
@@ -2641,6 +2661,10 @@ func (m *ListOpenRequest) Append(dst []byte) []byte {
 		return dst
 	}
 	dst = appendBool(dst, m.Suspended)
+	if !m.WithSeveral {
+		return dst
+	}
+	dst = appendBool(dst, m.WithSeveral)
 	return dst
 }
 
@@ -2665,6 +2689,14 @@ func (m *ListOpenRequest) Decode(b []byte) error {
 		m.Suspended = r.bool("suspended")
 		if !m.Suspended {
 			r.fail(Invalid, "suspended", 0, "is present but false")
+		}
+	}
+	if len(r.b) == 0 {
+		m.WithSeveral = false
+	} else {
+		m.WithSeveral = r.bool("with_several")
+		if !m.WithSeveral {
+			r.fail(Invalid, "with_several", 0, "is present but false")
 		}
 	}
 	return r.done()

@@ -3,6 +3,7 @@ package protocol
 // ListOpenRequest lists the open messages of a group: those that are ready, blocked, leased, retrying or suspended.
 //
 //wire:layout "LIST_OPEN request" snake_case Page Retrying Before Tag OrderKey Suspended:optional
+//wire:layout WithSeveral:optional
 type ListOpenRequest struct {
 	Page     ListDeadRequest // the group, the topic and the paging, as in LIST_DEAD
 	Retrying bool            // only messages that wait for their next attempt, even if their back-off has passed
@@ -11,6 +12,8 @@ type ListOpenRequest struct {
 	OrderKey string          // only messages with this order key; empty: all
 	// Suspended selects only suspended jobs, and asks for ListOpenAnswer.Awaited. It needs FeatureSteps.
 	Suspended bool
+	// WithSeveral asks for ListOpenAnswer.Several. It needs Suspended and version 3.
+	WithSeveral bool
 }
 
 // OpenMessage is a row of LIST_OPEN. Its DiedMs is the end of the last attempt.
@@ -24,7 +27,7 @@ type OpenMessage struct {
 // ListOpenAnswer has a page of open messages, all of one subscription. A short or empty page need not be the last.
 //
 //wire:layout "LIST_OPEN answer" Position Sub More Next Rows Tags:optional,as=Tag Awaited:optional
-//wire:layout Signals:optional,as=Signal
+//wire:layout Signals:optional,as=Signal Several:optional,as=Row
 type ListOpenAnswer struct {
 	Position uint64 // the end of the log when the page was made
 	Sub      uint32 // id of the subscription that the rows belong to
@@ -37,9 +40,11 @@ type ListOpenAnswer struct {
 	Awaited []AwaitedStep
 	// Signals has the StepRow.Key of each step in Awaited, and follows that list; only with FeatureStepRecovery.
 	Signals []string
+	// Several has the index of each row whose job awaits further steps, and follows Signals; only for WithSeveral.
+	Several []uint16
 }
 
-// AwaitedStep is the step that a suspended job waits for.
+// AwaitedStep is the latest step that a suspended job waits for.
 //
 //wire:layout Kind Name
 type AwaitedStep struct {

@@ -132,6 +132,11 @@ func randomiseRecords(rng *rand.Rand, m any) {
 		if len(m.Awaited) == 0 {
 			m.Signals = nil
 		}
+		if len(m.Signals) == 0 {
+			m.Several = nil
+		}
+	case *ListOpenRequest:
+		m.WithSeveral = m.WithSeveral && m.Suspended
 	case *ListDelayedAnswer:
 		if len(m.Tags) == 0 {
 			m.UniqueKeys = nil

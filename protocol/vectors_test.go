@@ -122,7 +122,7 @@ func describe(b *strings.Builder, name string, v reflect.Value) {
 			}
 			switch v.Interface().(type) {
 			case ListBacklogAnswer, ListOpenAnswer, ResetGroupAnswer, PopAnswer, SendAnswer:
-				optional := []string{"members", "suspended", "memory holds", "disk holds", "reasons", "held up", "expiring", "awaited", "signals", "shards"}
+				optional := []string{"members", "suspended", "memory holds", "disk holds", "reasons", "held up", "expiring", "awaited", "signals", "several", "shards"}
 				if slices.Contains(optional, field) && v.Field(i).IsZero() {
 					continue
 				}
@@ -505,6 +505,14 @@ func vectors() []vector {
 			Sub: 3, Rows: []OpenMessage{{LeftMs: 60_000, DeadLetter: DeadLetter{Topic: "tasks", Offset: 41, MessageID: vectorMessageID()}}},
 			Tags: []string{"shop.checkout"}, Awaited: []AwaitedStep{{StepWait, "approved"}},
 		}).of("LISTED_TAGS").of("STEPS"),
+		request("LIST_OPEN", OpListOpen, &ListOpenRequest{
+			Page: ListDeadRequest{Group: "tasks", Max: 100}, Suspended: true, WithSeveral: true,
+		}).of("STEPS").of("several steps"),
+		answer("LIST_OPEN", OpListOpen, &ListOpenAnswer{
+			Sub: 3, Rows: []OpenMessage{{DeadLetter: DeadLetter{Topic: "tasks", Offset: 41, MessageID: vectorMessageID()}}},
+			Tags: []string{"shop.checkout"}, Awaited: []AwaitedStep{{StepWait, "approved"}}, Signals: []string{""},
+			Several: []uint16{0},
+		}).of("LISTED_TAGS").of("STEPS").of("STEP_RECOVERY").of("several steps"),
 		request("CHANGE_OPEN", OpChangeOpen, &ChangeOpenRequest{Change: RetryNow, Sub: 3, Messages: DeadRequest{
 			Group: "billing", Topic: "orders", Entries: []DeadRef{{5, 41, 5<<32 | 17}},
 		}}),

@@ -339,6 +339,7 @@ type suspendedLine struct {
 	Kind        string    `json:"kind"`
 	LeftS       float64   `json:"left_s,omitempty"`
 	Signal      string    `json:"signal,omitempty"`
+	Several     bool      `json:"waits_for_several,omitempty"`
 	Body        string    `json:"body,omitempty"`
 	BodyBase64  []byte    `json:"body_base64,omitempty"`
 
@@ -367,6 +368,31 @@ func (a *app) addBody(ctx context.Context, c *client.Client, job *client.Suspend
 	return nil
 }
 
+// selectAwaitedStep reports whether a job waits in the step with a name, and then makes job describe that step. An empty
+// name matches every job.
+func (a *app) selectAwaitedStep(
+	ctx context.Context, c *client.Client, group string, job *client.SuspendedJob, name string,
+) (bool, error) {
+	if matches := name == "" || job.Step == name; matches || !job.WaitsForSeveral || job.Step == "" {
+		return matches, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
+	stored, err := c.ListSteps(ctx, client.StepsOptions{
+		Group: group, Topic: job.Topic, Queue: job.Queue, Offset: job.Offset, Name: name, MaxValueBytes: 1,
+	})
+	for _, s := range stored.Steps {
+		if summary.IsAwaited(&s) {
+			job.Step, job.Kind, job.Left, job.Signal = s.Name, s.Kind, s.Left, ""
+			if s.Kind == client.StepWait {
+				job.Signal = s.SignalName()
+			}
+			return true, nil
+		}
+	}
+	return false, err
+}
+
 func (a *app) groupSuspended() *cobra.Command {
 	var q client.SuspendedQuery
 	var step string
@@ -374,8 +400,8 @@ func (a *app) groupSuspended() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "suspended GROUP",
 		Short: "List the jobs that sleep, or wait for a signal or for their children",
-		Long: `Lists the suspended jobs of a group, and the step that each of them waits for. 'leasemq message show'
-lists all steps of a job, and 'leasemq message signal' sends a signal.
+		Long: `Lists the suspended jobs of a group, and the latest step that each of them waits for. 'leasemq message
+show' lists all steps of a job, and 'leasemq message signal' sends a signal.
 
   LEFT       time until the sleep or the time-out ends
   ARGUMENTS  the beginning of the job's body`,
@@ -393,7 +419,9 @@ lists all steps of a job, and 'leasemq message signal' sends a signal.
 				if err != nil {
 					return err
 				}
-				if step != "" && x.Step != step {
+				if matches, err := a.selectAwaitedStep(ctx, c, args[0], x, step); err != nil {
+					return err
+				} else if !matches {
 					continue
 				}
 				if most > 0 && len(jobs) == most {
@@ -402,7 +430,7 @@ lists all steps of a job, and 'leasemq message signal' sends a signal.
 				}
 				line := suspendedLine{
 					ID: x.ID.String(), Topic: x.Topic, Tag: x.Tag, SuspendedAt: x.SuspendedAt.UTC(), Step: x.Step,
-					Kind: x.Kind.String(), LeftS: timetext.Seconds(x.Left), Signal: x.Signal,
+					Kind: x.Kind.String(), LeftS: timetext.Seconds(x.Left), Signal: x.Signal, Several: x.WaitsForSeveral,
 				}
 				if err := a.addBody(ctx, c, x, &line); err != nil {
 					return err
@@ -417,7 +445,7 @@ lists all steps of a job, and 'leasemq message signal' sends a signal.
 				fmt.Fprintln(w, "ID\tSUSPENDED\tTOPIC\tTAG\tLEFT\tWAITS FOR\tARGUMENTS")
 				for i, x := range jobs {
 					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", x.ID, shownMoment(x.SuspendedAt), x.Topic, cmp.Or(escaped(x.Tag), "-"),
-						shownTime(x.Left), summary.WaitsFor(x.Kind, cmp.Or(x.Signal, x.Step)), cmp.Or(lines[i].arguments, "-"))
+						shownTime(x.Left), summary.SuspendedFor(x), cmp.Or(lines[i].arguments, "-"))
 				}
 			})
 		}),

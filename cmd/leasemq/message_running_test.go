@@ -3,8 +3,10 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -77,10 +79,8 @@ func (j *branchingJob) wantSteps(after time.Duration, want ...string) {
 func failBesideSlowBranch(ctx context.Context) error {
 	step.Run(ctx, "plan", lasting(2*time.Second, nil))
 	step.Parallel(ctx, branches{
-		"a": func(ctx context.Context) (int, error) {
-			return step.Run(ctx, "charge", lasting(time.Second, client.ErrReject("card declined")))
-		},
-		"b": func(ctx context.Context) (int, error) { return step.Run(ctx, "search", lasting(12*time.Second, nil)) },
+		"a": runs("charge", lasting(time.Second, client.ErrReject("card declined"))),
+		"b": runs("search", lasting(12*time.Second, nil)),
 	})
 	_, err := step.Run(ctx, "refund", lasting(10*time.Second, nil))
 	return err
@@ -94,6 +94,7 @@ func TestMessageShowListsARunningStepAndTheFailureBesideIt(t *testing.T) {
 		began := j.sentAt.Add(2 * time.Second).Format(time.DateTime)
 		j.says(0, "message show "+j.ID.String(), "search run running "+began+" 3s", "charge run failed "+began+" 1s",
 			"card declined")
+		j.says(0, "message show "+j.ID.String(), `The job is running "search".`)
 		if stored, err := j.Steps(t.Context()); len(stored) != 1 || err != nil {
 			t.Errorf("a program gets the steps %+v and %v, want only the stored one", stored, err)
 		}
@@ -107,5 +108,88 @@ func TestARestartedBrokerLearnsOfTheRunningStepsAgain(t *testing.T) {
 		time.Sleep(time.Second)
 		j.b.start()
 		j.wantSteps(10*time.Second, "plan done 0+2", "charge failed 2+1", "search running 2+8")
+	})
+}
+
+func TestAFailureThatIsStoredLateKeepsItsTime(t *testing.T) {
+	withBranchingJob(t, failBesideSlowBranch, func(t *testing.T, j *branchingJob) {
+		j.wantSteps(16*time.Second, "plan done 0+2", "charge closed 2+1", "search done 2+12", "refund running 14+2")
+		time.Sleep(10 * time.Second)
+		j.b.stop()
+		j.b.start()
+		j.wantSteps(30*time.Second, "plan done 0+2", "charge closed 2+1", "search done 2+12", "refund done 14+10")
+	})
+}
+
+func TestTheFailureOfADeadJobKeepsItsTime(t *testing.T) {
+	code := func(ctx context.Context) error {
+		_, err := step.Parallel(ctx, branches{
+			"a": runs("charge", lasting(0, client.ErrReject("card declined"))),
+			"b": runs("search", lasting(300*time.Millisecond, nil)),
+		})
+		return err
+	}
+	withBranchingJob(t, code, func(t *testing.T, j *branchingJob) {
+		j.wantSteps(5*time.Second, "charge failed 0+0", "search done 0+0")
+		stored, err := j.Steps(t.Context())
+		if err != nil || stored[1].Name != "charge" || stored[1].EndedAt.Sub(j.sentAt) > 10*time.Millisecond {
+			t.Errorf("the job was sent at %v, and has the steps %+v and %v", j.sentAt, stored, err)
+		}
+	})
+}
+
+func runs(name string, f func(context.Context) (int, error)) func(context.Context) (int, error) {
+	return func(ctx context.Context) (int, error) { return step.Run(ctx, name, f) }
+}
+
+func awaits(signal string) func(context.Context) (int, error) {
+	return func(ctx context.Context) (int, error) { return step.Wait[int](ctx, signal, time.Hour) }
+}
+
+func TestMessageShowListsRunningRetryingAndWaitingStepsTogether(t *testing.T) {
+	code := func(ctx context.Context) error {
+		_, err := step.Parallel(ctx, branches{
+			"a": runs("model", lasting(3*time.Second, client.RetryAfter(errors.New("overloaded"), time.Minute))),
+			"b": runs("search", lasting(12*time.Second, nil)),
+			"c": awaits("approved"),
+		})
+		return err
+	}
+	withBranchingJob(t, code, func(t *testing.T, j *branchingJob) {
+		show, began := "message show "+j.ID.String(), j.sentAt.Format(time.DateTime)
+		j.wantSteps(5*time.Second, "model failed 0+3", "search running 0+5", "approved open 0+3600")
+		j.says(0, show, "model run retrying (1 failed try) "+began+" 3s 58s", `The job is running "search".`,
+			`The job will retry "model".`, `The job waits for the signal "approved".`)
+		j.says(0, show+" -o json", `"failures":1`, `"awaited":true`)
+
+		j.wantSteps(20*time.Second, "model failed 0+3", "search done 0+12", "approved open 0+3600")
+		j.says(0, show, "tasks retrying", `The job will retry "model".`, `waits for the signal "approved".`, "message signal")
+		j.says(0, "retry list --group tasks", "in 43s", `step "model": overloaded`)
+
+		j.wantSteps(65*time.Second, "model failed 0+3", "model running 63+2", "search done 0+12", "approved open 0+3600")
+		j.says(0, show, "model run failed "+began, "model run running (try 2)")
+
+		j.says(0, "message cancel "+j.ID.String())
+		time.Sleep(5 * time.Second)
+		if out := j.says(0, show, "cancelled"); strings.Contains(out, "retrying") || strings.Contains(out, "The job w") {
+			t.Errorf("a cancelled job is shown as\n%s", out)
+		}
+	})
+}
+
+func TestASuspendedJobIsFoundByEachStepThatItWaitsFor(t *testing.T) {
+	code := func(ctx context.Context) error {
+		_, err := step.Parallel(ctx, branches{"a": awaits("legal"), "b": awaits("finance")})
+		return err
+	}
+	withBranchingJob(t, code, func(t *testing.T, j *branchingJob) {
+		time.Sleep(2 * time.Second)
+		for _, name := range []string{"legal", "finance"} {
+			signal := fmt.Sprintf("the signal %q", name)
+			j.says(0, "message show "+j.ID.String(), signal)
+			j.says(0, "group suspended tasks --step "+name, j.ID.String(), signal+" and other steps")
+		}
+		j.says(0, "group suspended tasks -o json", `"waits_for_several":true`)
+		j.says(0, "group suspended tasks --step other -o json", "[]")
 	})
 }

@@ -359,16 +359,21 @@ func showSteps(w io.Writer, m *client.MessageStatus, job *client.JobStatus, step
 	}
 	fmt.Fprintf(w, "\nsteps of %s\n", job.Group)
 	showStepTable(w, steps.List)
-	if s := steps.Awaited(); s != nil && job.State == client.JobSuspended {
-		fmt.Fprintf(w, "\nThe job waits for %s.\n", summary.WaitsFor(s.Kind, s.SignalName()))
-		switch {
-		case s.Kind == client.StepSleep:
-			fmt.Fprintf(w, "To end it now, run: leasemq message wake --group %s %s\n", job.Group, m.ID)
-		case s.Kind == client.StepWait && s.Key != "":
-			fmt.Fprintf(w, "To send it, run: leasemq message signal --group %s --key KEY %s NAME JSON\n", job.Group, m.ID)
-		case s.Kind == client.StepWait:
-			fmt.Fprintf(w, "To send it, run: leasemq message signal --group %s %s NAME JSON\n", job.Group, m.ID)
+	standing := steps.Standing(job.State)
+	if len(standing) == 0 {
+		return
+	}
+	fmt.Fprintf(w, "\n%s\n", strings.Join(standing, "\n"))
+	awaited := steps.Awaited()
+	if slices.ContainsFunc(awaited, func(s *client.Step) bool { return s.Kind == client.StepSleep }) {
+		fmt.Fprintf(w, "To end its sleeps now, run: leasemq message wake --group %s %s\n", job.Group, m.ID)
+	}
+	if i := slices.IndexFunc(awaited, func(s *client.Step) bool { return s.Kind == client.StepWait }); i >= 0 {
+		flags := "--group " + job.Group
+		if awaited[i].Key != "" {
+			flags += " --key KEY"
 		}
+		fmt.Fprintf(w, "To send a signal, run: leasemq message signal %s %s NAME JSON\n", flags, m.ID)
 	}
 }
 
@@ -399,7 +404,11 @@ func showStep(w io.Writer, name string, s *client.Step, value string) {
 			value += fmt.Sprintf(" ... (%d bytes)", s.ValueBytes)
 		}
 	}
-	fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", cmp.Or(escaped(name), "?"), s.Kind, summary.StepStateName(s),
+	state := summary.StepStateName(s)
+	if tries := summary.TriesOf(s); tries != "" {
+		state += " (" + tries + ")"
+	}
+	fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", cmp.Or(escaped(name), "?"), s.Kind, state,
 		shownMoment(summary.StepBegan(s)), shownTime(summary.StepTook(s)), shownTime(s.Left), id, cmp.Or(value, "-"))
 }
 

@@ -42,12 +42,17 @@ type openRow struct {
 	reason      string // of that postponement
 
 	// These fields are set if the request has Suspended.
-	suspendedMs int64 // by the delay clock
-	awaited     steptable.Step
+	suspendedMs   int64 // by the delay clock
+	awaited       steptable.Step
+	awaitsSeveral bool
 }
 
 // listOpen answers with a page of a group's open messages.
 func (qs *Queries) listOpen(o *request.Request, r *protocol.ListOpenRequest) {
+	if r.WithSeveral && o.Version < 3 {
+		o.Refuse(protocol.Invalid, 0, "the field with several needs version 3 of the protocol")
+		return
+	}
 	subs, ok := qs.listedSubscriptions(o, &r.Page)
 	if !ok {
 		return
@@ -121,7 +126,9 @@ func (p *openPage) addRow(sub *lease.Sub, q uint16, offset uint64, l *lease.Look
 	x := p.qs.openRowOf(sub, q, offset, l, nowMs, p.withReasons)
 	if p.r.Suspended {
 		x.suspendedMs = p.qs.DelayNowMs() - (nowMs - l.SinceMs)
-		x.awaited, x.leftMs = p.qs.AwaitedStep(codec.JobPlace{Sub: sub.ID, Queue: q, Offset: offset})
+		job := codec.JobPlace{Sub: sub.ID, Queue: q, Offset: offset}
+		x.awaited, x.leftMs = p.qs.AwaitedStep(job)
+		x.awaitsSeveral = p.r.WithSeveral && p.qs.State.Steps.Awaits(job).IsSeveral
 	}
 	if print := p.r.Page.Print; print == 0 || print == x.Note.Print {
 		p.rows = append(p.rows, x)
@@ -204,6 +211,9 @@ func (p *openPage) addAwaited(x *openRow, reader *pageReader) {
 	}
 	if p.answer.Awaited = append(p.answer.Awaited, step); reader.withSignals {
 		p.answer.Signals = append(p.answer.Signals, signal)
+		if x.awaitsSeveral {
+			p.answer.Several = append(p.answer.Several, uint16(len(p.answer.Rows)))
+		}
 	}
 }
 

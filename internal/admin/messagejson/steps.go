@@ -22,6 +22,7 @@ type Step struct {
 	// DurationS is how long a function or a done child has taken, or the length of a sleep or a time-out.
 	DurationS float64 `json:"duration_s,omitempty"`
 	LeftS     float64 `json:"left_s,omitempty"`
+	Failures  int     `json:"failures,omitempty"` // the failed tries of a function that may still succeed
 
 	Signal   string `json:"signal,omitempty"` // the name of the signal that a wait takes
 	KeepOpen bool   `json:"keep_open,omitempty"`
@@ -42,14 +43,13 @@ type Step struct {
 
 // Steps returns the JSON form of the steps of a job in a group, without its running functions.
 func Steps(group string, steps *summary.Steps) (list []Step) {
-	awaited := steps.Awaited()
 	for i := range steps.List {
 		s := &steps.List[i]
 		if summary.IsRunning(&s.Step) {
 			continue
 		}
 		x := stepOf(&s.Step)
-		x.Group, x.Awaited = group, s == awaited
+		x.Group, x.Awaited = group, summary.IsAwaited(&s.Step)
 		for k := range s.Children {
 			x.Children = append(x.Children, stepOf(&s.Children[k]))
 		}
@@ -75,7 +75,7 @@ func stepOf(s *client.Step) Step {
 		Name: s.Name, Key: s.Key, Kind: s.Kind.String(), State: s.State.String(), AddedAt: s.AddedAt.UTC(),
 		DurationS: timetext.Seconds(s.Duration), LeftS: timetext.Seconds(s.Left), Topic: s.Topic, Ending: string(s.Ending),
 		BeganAt: summary.StepBegan(s).UTC(), EndedAt: s.EndedAt.UTC(),
-		KeepOpen: s.KeepOpen, Unread: s.Unread, Uncaught: s.Uncaught,
+		KeepOpen: s.KeepOpen, Unread: s.Unread, Uncaught: s.Uncaught, Failures: s.Failures,
 	}
 	switch s.Kind {
 	case client.StepWait:

@@ -3,7 +3,6 @@ package summary
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -56,18 +55,18 @@ func addTries(stored, tries []client.Step) []client.Step {
 			runs[stored[i].Name] = &stored[i]
 		}
 	}
-	tries = slices.DeleteFunc(tries, func(try client.Step) bool {
-		s := runs[try.Name]
-		if s == nil {
-			return false
-		}
-		if s.State != client.StepFailed || s.AddedAt.After(StepBegan(&try)) {
-			return true
-		}
-		if !IsRunning(&try) {
+	var added []client.Step
+	for _, try := range tries {
+		switch s := runs[try.Name]; {
+		case s == nil:
+			added = append(added, try)
+		case s.State != client.StepFailed || s.AddedAt.After(StepBegan(&try)):
+		case IsRunning(&try): // the stored failure no longer awaits its retry
+			try.Failures, s.Failures, s.Left = s.Failures, 0, 0
+			added = append(added, try)
+		default:
 			*s = try
 		}
-		return !IsRunning(&try)
-	})
-	return append(stored, tries...)
+	}
+	return append(stored, added...)
 }

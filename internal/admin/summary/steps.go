@@ -43,6 +43,14 @@ func StepsOf(ctx context.Context, c *client.Client, m *client.MessageStatus, job
 	if err = cmp.Or(err, triesErr); !errors.Is(err, client.ErrNotAllowed) {
 		s.Err = err
 	}
+	for i := range stored.Steps {
+		switch x := &stored.Steps[i]; {
+		case IsRetrying(x) && !IsOpen(job.State):
+			x.Failures, x.Left = 0, 0
+		case job.State == client.JobRunning && x.State == client.StepOpen && x.Kind != client.StepChild:
+			x.Awaited = true // the broker learns of all awaited steps only when the attempt ends
+		}
+	}
 	s.List, s.Finished = NestSteps(addTries(stored.Steps, tries)), stored.Finished
 	return s
 }
@@ -77,14 +85,6 @@ func Urgency(child *client.Step) int {
 	return 0
 }
 
-// Awaited returns the step that the job waits for, or nil.
-func (s *Steps) Awaited() *Step {
-	if i := slices.IndexFunc(s.List, func(x Step) bool { return x.Awaited && x.State == client.StepOpen }); i >= 0 {
-		return &s.List[i]
-	}
-	return nil
-}
-
 // WaitsFor completes the sentence "The job waits for", for a step of a kind. For a wait, name is that of its signal.
 func WaitsFor(kind client.StepKind, name string) string {
 	switch kind {
@@ -102,6 +102,8 @@ func StepStateName(s *client.Step) string {
 	case s.State == client.StepLost, s.State == client.StepExpired:
 	case IsRunning(s):
 		return "running"
+	case IsRetrying(s):
+		return "retrying"
 	case s.Kind == client.StepSend:
 		return "sent"
 	case s.Kind == client.StepRewind:

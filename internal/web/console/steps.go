@@ -22,6 +22,7 @@ type stepRow struct {
 	Key       string    `json:"key"`
 	Kind      string    `json:"kind"`
 	State     string    `json:"state"`
+	Tries     string    `json:"tries" filter:"no"`
 	ID        string    `json:"id"` // of the job that the step has sent
 	Value     string    `json:"value" filter:"part"`
 	Bytes     int       `json:"bytes" filter:"no"` // of the whole value if Value is cut, and otherwise 0
@@ -39,8 +40,8 @@ type stepRow struct {
 // stepsAnswer is what the page of a message shows of its steps in one group.
 type stepsAnswer struct {
 	Error      string        `json:"error"`     // why the steps cannot be read
-	WaitsFor   string        `json:"waits_for"` // empty unless the job is suspended
-	Signal     string        `json:"signal"`    // the name of the signal that the job needs
+	Standing   string        `json:"standing"`  // what an open job is running, will retry and waits for
+	Signal     string        `json:"signal"`    // the name of the first signal that the job needs
 	NeedsKey   bool          `json:"needs_key"` // that signal would be a duplicate without a key
 	Unread     int           `json:"unread"`    // signals
 	Sleeps     bool          `json:"sleeps"`
@@ -100,17 +101,19 @@ func stepsOf(
 
 // describeNeeds notes what a job waits for, and the state of its signals.
 func (a *stepsAnswer) describeNeeds(stored *summary.Steps, state client.JobState) {
-	if s := stored.Awaited(); s != nil && state == client.JobSuspended {
-		if s.Kind == client.StepWait {
-			a.Signal = s.SignalName()
+	isOpen := summary.IsOpen(state)
+	a.Standing = strings.Join(stored.Standing(state), " ")
+	for _, s := range stored.Awaited() {
+		if s.Kind == client.StepWait && isOpen {
+			a.Signal = cmp.Or(a.Signal, s.SignalName())
 		}
-		a.WaitsFor, a.Sleeps = summary.WaitsFor(s.Kind, cmp.Or(a.Signal, s.Name)), s.Kind == client.StepSleep
+		a.Sleeps = a.Sleeps || s.Kind == client.StepSleep && isOpen
 	}
 	for _, s := range stored.List {
 		if s.Unread {
 			a.Unread++
 		}
-		if s.Kind == client.StepSignal && s.Name == a.Signal && state == client.JobSuspended {
+		if s.Kind == client.StepSignal && s.Name == a.Signal && isOpen {
 			a.NeedsKey = true
 		}
 		if s.Kind == client.StepWait && s.Uncaught && s.State == client.StepDone && state == client.JobDead {
@@ -163,9 +166,9 @@ func stepRowOf(s *client.Step, now time.Time) stepRow {
 	row := stepRow{
 		Step: s.Name, Key: s.Key, Kind: s.Kind.String(), State: summary.StepStateName(s),
 		Failed: s.Uncaught || slices.Contains(failedStates, s.State), Open: s.State == client.StepOpen, Unread: s.Unread,
-		Unhandled: s.Uncaught || s.State == client.StepFailed || s.State == client.StepLost,
+		Unhandled: s.Uncaught || s.State == client.StepFailed && !summary.IsRetrying(s) || s.State == client.StepLost,
 		Value:     strings.ToValidUTF8(string(s.Value), "\uFFFD"), Added: s.AddedAt.UTC(), DurationS: s.Duration.Seconds(), LeftS: s.Left.Seconds(),
-		Began: summary.StepBegan(s).UTC(), TookS: -1,
+		Began: summary.StepBegan(s).UTC(), TookS: -1, Tries: summary.TriesOf(s),
 	}
 	switch {
 	case row.Began.IsZero(): // its record is gone
@@ -224,7 +227,7 @@ func (r suspendedRow) locate() (string, int, count, string) {
 
 func suspendedRowOf(x *client.SuspendedJob) suspendedRow {
 	return suspendedRow{
-		x.ID.String(), x.Topic, x.Tag, x.Step, x.Kind.String(), summary.WaitsFor(x.Kind, cmp.Or(x.Signal, x.Step)),
+		x.ID.String(), x.Topic, x.Tag, x.Step, x.Kind.String(), summary.SuspendedFor(x),
 		x.SuspendedAt.UTC(), x.Left.Seconds(), x.Queue, count(x.Offset),
 	}
 }

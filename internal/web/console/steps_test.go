@@ -35,8 +35,8 @@ func TestTheAPIListsSuspendedJobsAndTheirSteps(t *testing.T) {
 			Groups []struct{ Steps stepsAnswer }
 		}
 		w.Ask("message", url.Values{"id": {id}, "q": {filter}}, &page)
-		if got := page.Groups[0].Steps; len(got.Children.Rows) != want || got.WaitsFor != `the children of "parts"` {
-			t.Errorf("with the filter %q, the page has %d children and waits for %s", filter, len(got.Children.Rows), got.WaitsFor)
+		if got := page.Groups[0].Steps; len(got.Children.Rows) != want || got.Standing != `The job waits for the children of "parts".` {
+			t.Errorf("with the filter %q, the page has %d children and says %q", filter, len(got.Children.Rows), got.Standing)
 		}
 	}
 }

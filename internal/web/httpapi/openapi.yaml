@@ -1108,7 +1108,8 @@ components:
         added_at: {type: string, format: date-time, description: When the step was stored.}
         ended_at: {type: string, format: date-time}
         duration_s: {type: number, description: "How long a function or a done child has taken, or the length of a sleep or a time-out."}
-        left_s: {type: number, description: The rest of the sleep or the time-out of an open step.}
+        left_s: {type: number, description: "The rest of the sleep or the time-out of an open step, or the time until the next try of a function."}
+        failures: {type: integer, description: The failed tries of a function that may still succeed.}
         signal: {type: string, description: The name of the signal that a wait takes.}
         keep_open: {type: boolean, description: The time-out of this wait does not make signals too late.}
         unread: {type: boolean, description: No wait has taken this signal.}

@@ -180,6 +180,7 @@ func (b *Branch) Fail(name string, try FailedTry) error {
 		}
 		return nil
 	case f.wasLastTry:
+		a.noteLastFailure()
 		f.kind, f.err = finalRun, nil
 		f.changes[0].Op, f.changes[0].Value = protocol.SaveFailure, []byte(stored.Text+finalMark)
 		return &stored

@@ -18,6 +18,9 @@ import (
 const (
 	// reportDelay is how long a function runs before it is reported. Most end sooner, and so cost no request.
 	reportDelay = 500 * time.Millisecond
+	// failureReportDelay is how long a last failure may stay unstored before it is reported. The broker takes its time from
+	// the report.
+	failureReportDelay = 20 * time.Millisecond
 	// reportCheckInterval is the time between two checks whether the broker still has a report. It also limits the wait
 	// for a connection, during which the times in a request go stale.
 	reportCheckInterval = 2 * time.Second
@@ -79,6 +82,13 @@ func (a *Attempt) scheduleReport() {
 		r.timer = time.AfterFunc(reportDelay, a.report)
 	} else {
 		r.timer.Reset(reportDelay)
+	}
+}
+
+// noteLastFailure follows noteEnded for a last try. The caller holds a.mu.
+func (a *Attempt) noteLastFailure() {
+	if r := &a.reporter; r.isDue && !a.finished {
+		r.timer.Reset(failureReportDelay)
 	}
 }
 

@@ -242,6 +242,7 @@ func (c *change) add(x *entry) error {
 	case x.sendsChild():
 		return c.addChild(x, rec)
 	case x.kind == protocol.StepRun:
+		c.addFailureTime(x, rec)
 		rec.Value = x.Data
 	case x.kind == protocol.StepSleep || x.Ms > 0:
 		rec.DeadlineMs = c.nowMs + int64(x.Ms)

@@ -203,6 +203,9 @@ func (p *page) fillRow(row *protocol.StepRow, from *source) error {
 		row.State, row.Value = protocol.StepLost, []byte("its record is damaged, or was deleted by the log's hard limit")
 	case row.Kind == protocol.StepRun, row.Kind == protocol.StepSignal:
 		row.HasValue, from.endedMs = row.State == protocol.StepDone, rec.AddedMs
+		if row.Kind == protocol.StepRun && !p.forHolder { // a replay needs the order in which the steps were stored
+			from.endedMs = cmp.Or(rec.FailedMs(), rec.AddedMs)
+		}
 	case row.State == protocol.StepDone:
 		from.endedMs = cmp.Or(from.endedMs, rec.AddedMs)
 	}

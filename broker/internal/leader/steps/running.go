@@ -78,6 +78,25 @@ func (ss *Steps) ReportRunning(o *request.Request, r *protocol.ReportRunningRequ
 	}
 }
 
+// failureTimeFormat is the first format version with codec.Step.FailedMs.
+const failureTimeFormat = 16
+
+// addFailureTime keeps the time of a failure that the holder has reported earlier, and stores only now.
+func (c *change) addFailureTime(x *entry, rec *codec.Step) {
+	if x.Op == protocol.SaveValue || c.Journal.Format() < failureTimeFormat {
+		return
+	}
+	latest, ok := c.reports.byJob.Peek(c.job)
+	if !ok || latest.held.Token != c.held.Token {
+		return
+	}
+	for _, try := range latest.tries {
+		if try.Failed && try.Name == x.Name {
+			rec.SetFailedMs(latest.atMs - int64(try.BeganAgoMs-try.RanMs))
+		}
+	}
+}
+
 // ListRunning decides a LIST_RUNNING.
 func (ss *Steps) ListRunning(o *request.Request, r *protocol.ListRunningRequest) {
 	if !o.Require(request.LookAtTopic(r.Topic)) {

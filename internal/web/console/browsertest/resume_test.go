@@ -151,7 +151,7 @@ func TestAPersonReplacesASignalAndRetriesFromAStep(t *testing.T) {
 	b.release()
 	b.showsRow("retried from here")
 	j.pop()
-	if left, err := clienthook.Of(j.held).ListSteps(t.Context(), ""); err != nil || len(left.Steps) != 2 || left.Steps[0].Name != "check" || left.Rewinds != 1 {
+	if left, _, err := clienthook.Of(j.held).ListSteps(t.Context(), ""); err != nil || len(left.Steps) != 2 || left.Steps[0].Name != "check" || left.Rewinds != 1 {
 		t.Errorf("the job has %+v, %v", left, err)
 	}
 }

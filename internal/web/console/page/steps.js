@@ -39,7 +39,7 @@ const maxNested = 12;
 // stepsOf shows the steps of the job of message m in the group g, and the children that they await.
 export function stepsOf(m, g) {
   if (!g.steps) return "";
-  const { error, waits_for: waitsFor, failure, steps, children } = g.steps;
+  const { error, standing, failure, steps, children } = g.steps;
   if (error) return el("p", { class: "warn" }, `The steps cannot be read: ${error}`);
   const rows = steps.rows.flatMap((s) => {
     const own = s.kind === "gather" && children.found === children.rows.length ? children.rows.filter((c) => c.step === s.step) : [];
@@ -52,7 +52,7 @@ export function stepsOf(m, g) {
     s.bytes ? [" … ", el("a", { href: download(s), download: true }, `download ${bytes(s.bytes)}`)] : ""];
   const columnsFor = (shown) => [
     { title: "step", class: "name", cell: (s) => nameOf(s, shown === rows) },
-    { title: "state", cell: (s) => [el("span", { class: levelOf(s) }, s.state), s.left_s ? el("div", { class: "dim" }, `${span(s.left_s)} left`) : ""] },
+    { title: "state", cell: (s) => [el("span", { class: levelOf(s) }, s.state), ...detailsOf(s).map((text) => el("div", { class: "dim" }, text))] },
     timeColumn(shown, (s) => `${s.kind} ${levelOf(s) ?? ""} ${s.open ? "open" : ""}`),
     { title: "took", class: "number", cell: (s) => (s.took_s < 0 || isMoment(s) ? length(0) : span(s.took_s)) },
     { title: "began", cell: (s) => ago(s.began) },
@@ -64,13 +64,14 @@ export function stepsOf(m, g) {
     table(columnsFor(shown), { rows: shown, found: shown.length + list.found - list.rows.length }, "no step matches",
       { classOf: (s) => isMarked(s) && "failing", rest }));
   return [
-    waitsFor ? el("p", {}, `The job waits for ${waitsFor}.`) : "", findingList(failureOf(g), unreadOf(g)),
+    standing ? el("p", {}, standing) : "", findingList(failureOf(g), unreadOf(g)),
     el("h3", {}, "Steps"),
     tableOf(rows, steps, "Use the filter to find the earlier steps."),
     apart.length ? [el("h3", {}, "Children"), tableOf(apart, children)] : "",
   ];
 }
 
+const detailsOf = (s) => [s.tries, s.left_s && (s.kind === "run" ? `next in ${span(s.left_s)}` : `${span(s.left_s)} left`)].filter(Boolean);
 const isMoment = (s) => ["signal", "send", "rewind"].includes(s.kind);
 const levelOf = (s) => (s.unhandled ? "bad" : s.failed || s.unread ? "warn" : undefined);
 
