@@ -26,8 +26,9 @@ type stepTimers struct {
 	delayed   map[string]*stepLine   // the begin lines that wait for the late functions
 	late      []*stepLine            // the begin lines of the running functions that have exceeded their time-out
 	lateEnded chan struct{}          // closed when late becomes empty
-	overdue   *stepLine              // the begin line of the function that has cancelled the job
-	reported  bool                   // the process has sent save or fail for that function after all
+	// overdue has those that were late when the job was cancelled, unless the process has sent save or fail after all.
+	overdue      []*stepLine
+	hasCancelled bool
 }
 
 // begin notes a begin line whose function will run. If it returns false, the caller must call awaitOverdue.
@@ -37,7 +38,7 @@ func (t *stepTimers) begin(line *stepLine) bool {
 	if t.running == nil {
 		t.running, t.delayed = map[string]*time.Timer{}, map[string]*stepLine{}
 	}
-	if line.Request != 0 && (len(t.late) > 0 || t.overdue != nil) {
+	if line.Request != 0 && (len(t.late) > 0 || t.hasCancelled) {
 		t.delayed[line.Name] = line
 		return false
 	}
@@ -91,8 +92,8 @@ func (t *stepTimers) cancelIfOthersStall(late *stepLine, lateEnded <-chan struct
 // cancelIfAnyIsLate needs t.mu.
 func (t *stepTimers) cancelIfAnyIsLate() {
 	if len(t.late) > 0 && t.ctx.Err() == nil {
-		t.overdue = t.late[0]
-		t.cancel(fmt.Errorf("%w of %v for step %q", errTimeout, fromMs(t.overdue.TimeoutMs), t.overdue.Name))
+		t.overdue, t.hasCancelled = slices.Clone(t.late), true
+		t.cancel(fmt.Errorf("%w of %v for step %q", errTimeout, fromMs(t.late[0].TimeoutMs), t.late[0].Name))
 	}
 }
 
@@ -128,11 +129,14 @@ func (t *stepTimers) end(line *stepLine) {
 	defer t.mu.Unlock()
 	if timer := t.running[line.Name]; timer != nil {
 		timer.Stop()
-		t.reported = t.reported || hasResult && t.overdue != nil && t.overdue.Name == line.Name
+	}
+	isEnded := func(l *stepLine) bool { return l.Name == line.Name }
+	if hasResult {
+		t.overdue = slices.DeleteFunc(t.overdue, isEnded)
 	}
 	delete(t.running, line.Name)
 	delete(t.delayed, line.Name)
-	if i := slices.IndexFunc(t.late, func(l *stepLine) bool { return l.Name == line.Name }); i >= 0 {
+	if i := slices.IndexFunc(t.late, isEnded); i >= 0 {
 		if t.late = slices.Delete(t.late, i, i+1); len(t.late) == 0 {
 			close(t.lateEnded)
 		}
@@ -150,14 +154,14 @@ func (t *stepTimers) finish(a *attempt.Branch, outcome error) error {
 			timer.Stop()
 		}
 	}
-	if t.overdue == nil || !attempt.IsFailure(outcome) || errors.As(outcome, new(client.ErrReject)) {
+	if !t.hasCancelled || !attempt.IsFailure(outcome) || errors.As(outcome, new(client.ErrReject)) {
 		return outcome
 	}
-	if !t.reported {
-		try := attempt.FailedTry{Ran: fromMs(t.overdue.TimeoutMs), SavesFailure: true, Retries: t.overdue.Retries}
+	for _, line := range t.overdue {
+		try := attempt.FailedTry{Ran: fromMs(line.TimeoutMs), SavesFailure: true, Retries: line.Retries}
 		try.RunError = attempt.TimeoutError(try.Ran)
 		try.Err = errors.New(try.Text)
-		_ = a.Fail(t.overdue.Name, try) // if a retry is left, its pause overrides the release
+		_ = a.Fail(line.Name, try) // if a retry is left, its pause overrides the release
 	}
 	return errRelease
 }

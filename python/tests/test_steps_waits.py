@@ -150,3 +150,8 @@ def test_children_that_end_one_after_another_cost_few_replays(world):
         pytest.skip("the children sleep for minutes")
     assert world.finish(job := tasks.calls_in_many_tasks.send("gather", 200, True)) == 200
     assert events(job.id)["start"] < 20
+
+
+def test_functions_that_time_out_together_each_use_a_try(world):
+    assert world.finish(job := tasks.times_out_in_three_branches.send()) == ["Timeout"] * 3
+    assert [events(job.id)[name] for name in "abc"] == [2, 2, 2]

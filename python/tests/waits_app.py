@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 
-from steps_app import SHORT, app, book, fails, note
+from steps_app import SHORT, app, blocking, book, fails, note
 
 from leasemq import current_job, step
 
@@ -262,3 +262,19 @@ async def calls_in_many_tasks(join: str, count: int, has_naps: bool = False) -> 
 def calls_in_many_threads(count: int) -> int:
     note("start")
     return sum(step.parallel({n: partial(step.call, f"call {n}", double.message(n)) for n in range(count)}).values())
+
+
+@app.task(steps=True)
+def times_out_in_three_branches() -> list[str]:
+    def hang(name: str) -> None:
+        note(name)
+        blocking()
+
+    def branch(name: str) -> None:
+        step.options(retries=1, timeout=SHORT).run(name, hang, name)
+
+    try:
+        step.parallel({name: partial(branch, name) for name in "abc"})
+    except step.Failed as failed:
+        return [type(failure).__name__ for failure in failed.failures.values()]
+    return []

@@ -12,7 +12,7 @@ class Runs:
     def __init__(self) -> None:
         self.running: dict[str, threading.Timer | None] = {}
         self._late: dict[str, tuple[Line, Attempt]] = {}  # the begin lines of the functions that have timed out
-        self.overdue: Line = {}  # the fail line for the function whose timeout has stopped the job
+        self.overdue: list[Line] = []  # the fail lines for the functions whose timeouts have stopped the job
         self.unstored: set[str] = set()  # the final failures that reset the job's failures once they are handled
         self.followers: dict[str, str] = {}  # by failed step
         self.escaped = ""
@@ -38,11 +38,11 @@ class Runs:
         """Stopping the job earlier would repeat its other functions."""
         late = self._late.copy()  # timers have their own threads
         if late and (names := list(self.running)) and all(name in late for name in names):
-            line, attempt = late[names[0]]
+            _, attempt = late[names[0]]
             if not attempt.cause:
-                self.overdue = line | timeout_fields(line["timeout_ms"])
+                self.overdue = [line | timeout_fields(line["timeout_ms"]) for line, _ in late.values()]
                 attempt.is_step_overdue = True
-                attempt.stop("timeout", f"step {line['name']!r}: {self.overdue['error']}")
+                attempt.stop("timeout", f"step {self.overdue[0]['name']!r}: {self.overdue[0]['error']}")
 
     def advice(self) -> str:
         """Returns the end of a dead job's error if the job has handled the failure that has then escaped."""

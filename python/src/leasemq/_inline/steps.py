@@ -175,8 +175,9 @@ class InlineSteps:
             self.stop = self.stop or _POSTPONED
         if outcome["type"] != "fail":
             return outcome
-        if (overdue := self.runs.overdue) and not self.stop:
-            if overdue["name"] in self._saved or self._fail(overdue) is not _RETRYING:
+        if self.runs.overdue and not self.stop:
+            replies = [self._fail(line) for line in self.runs.overdue if line["name"] not in self._saved]
+            if _RETRYING not in replies:
                 self._job.reset_failures()
                 return {"type": "postpone", "delay_ms": 0}
             self._pause = _RETRYING
