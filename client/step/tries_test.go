@@ -233,3 +233,27 @@ func TestAThousandBranchesWithAChildEachNeedFewReplays(t *testing.T) {
 		}
 	})
 }
+
+// The broker keeps a job from workers of 0.12 only if it knows that the job awaits several steps.
+func TestAnAttemptThatDoesNotSuspendItsJobStillNamesTheOpenWaits(t *testing.T) {
+	for _, ending := range []error{client.ErrPostpone(time.Hour), client.RetryAfter(errors.New("a bug"), time.Hour)} {
+		onBroker(t, func(w *world) {
+			job := w.start(func(ctx context.Context) (string, error) {
+				return parallel(ctx, branches{
+					"a": waitBranch("a"), "b": waitBranch("b"),
+					"c": func(context.Context) (string, error) { return "", ending },
+				})
+			})
+			w.settle()
+			w.wantState(job.ID, "retrying")
+			list, err := w.client.ListSteps(w.ctx, client.StepsOptions{Job: client.JobRef{Topic: "tasks", ID: job.ID}})
+			w.must(err)
+			if len(list.Steps) != 2 || !list.Steps[0].Awaited || !list.Steps[1].Awaited {
+				w.Errorf("after %q, the steps are %+v, want two that are awaited", ending, list.Steps)
+			}
+			w.must(job.Signal(w.ctx, "a", "yes"))
+			w.settle()
+			w.wantCount("parent", 1) // the job keeps its delay
+		})
+	}
+}

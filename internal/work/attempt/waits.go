@@ -84,22 +84,24 @@ func (a *Attempt) noteAwaited(name string, s awaitedStep) {
 func (a *Attempt) nameAwaited(outcome error) error {
 	isSuspended := errors.Is(outcome, client.ErrSuspended)
 	a.mu.Lock()
-	awaited, isRetrying := maps.Clone(a.awaited), a.tries.hasScheduled && IsFailure(outcome) && !isRejection(outcome)
+	awaited, hasScheduled := maps.Clone(a.awaited), a.tries.hasScheduled
 	a.mu.Unlock()
-	names := slices.Sorted(maps.Keys(awaited))
-	if !isSuspended && !isRetrying || len(names) == 0 || len(names) == 1 && awaited[names[0]].isRequested {
+	isRetrying := hasScheduled && IsFailure(outcome) && !isRejection(outcome)
+	if !isSuspended && !isRetrying {
+		if outcome != nil && !hasScheduled { // the job must go on awaiting a retry of this lease
+			a.nameOpenWaits(awaited)
+		}
 		return outcome
 	}
-	changes, areAllGathers := make([]plumbing.StepChange, len(names)), true
-	for i, name := range names {
-		changes[i] = plumbing.StepChange{Op: protocol.AwaitAlso, Name: name}
-		areAllGathers = areAllGathers && awaited[name].kind == protocol.StepGather
+	names := slices.Sorted(maps.Keys(awaited))
+	if len(names) == 0 || len(names) == 1 && awaited[names[0]].isRequested {
+		return outcome
 	}
-	changes[0].Op = protocol.AwaitOnly
+	areAllGathers := !slices.ContainsFunc(names, func(name string) bool { return awaited[name].kind != protocol.StepGather })
 
 	ctx, release := a.requestContext()
 	defer release()
-	_, _, err := clienthook.Of(a.d).ChangeSteps(ctx, changes)
+	_, _, err := clienthook.Of(a.d).ChangeSteps(ctx, awaitAll(names))
 	switch {
 	case err == nil, needsUpgrade(err) && areAllGathers: // the job needs all of their children anyway
 		return outcome
@@ -110,6 +112,25 @@ func (a *Attempt) nameAwaited(outcome error) error {
 	}
 	clienthook.Of(a.d).ForceOutcome(outcome)
 	return outcome
+}
+
+// nameOpenWaits keeps a job with several open waits from workers of 0.12, which would reject it, although the attempt ends
+// for another reason. It omits the retries, because the broker would excuse the job's failure for them.
+func (a *Attempt) nameOpenWaits(awaited map[string]awaitedStep) {
+	maps.DeleteFunc(awaited, func(_ string, s awaitedStep) bool { return s.kind == protocol.StepRun })
+	if len(awaited) > 1 {
+		a.tryChange(awaitAll(slices.Sorted(maps.Keys(awaited))))
+	}
+}
+
+// awaitAll returns the changes that make a job await exactly these steps, of which there is at least one.
+func awaitAll(names []string) []plumbing.StepChange {
+	changes := make([]plumbing.StepChange, len(names))
+	for i, name := range names {
+		changes[i] = plumbing.StepChange{Op: protocol.AwaitAlso, Name: name}
+	}
+	changes[0].Op = protocol.AwaitOnly
+	return changes
 }
 
 // needsUpgrade reports whether a change was refused because some node of the cluster is still of 0.12. Such a node names the
