@@ -28,7 +28,7 @@ const (
 	CauseUnseen Cause = Cause(protocol.CauseUnseen)
 	// CauseReject makes the message a dead letter at once.
 	CauseReject Cause = Cause(protocol.CauseReject)
-	// CauseSuspended releases a job until the step that it awaits can continue. The attempt is not counted.
+	// CauseSuspended releases a job until a step that it awaits can continue. The attempt is not counted.
 	CauseSuspended Cause = Cause(protocol.CauseSuspended)
 )
 

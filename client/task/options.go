@@ -88,8 +88,8 @@ func UniqueUntil(until client.UniqueUntil) Option {
 	return option(func(t *declaration) { t.uniqueUntil = until })
 }
 
-// WithSteps lets the task's function use package step. Retries then counts the failures since the last new step, and
-// Timeout applies to each resumption.
+// WithSteps lets the task's function use package step. Retries then applies to each step alone, and to the job's other
+// failures since its last new step. Timeout applies to each resumption.
 //
 // Keep the option until the task's last job has ended,
 // because a worker without it postpones the jobs that have steps.

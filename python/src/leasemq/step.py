@@ -65,7 +65,7 @@ def run[**P, R](name: str, function: Callable[P, Iterator[R]], /, *args: P.args,
 @overload
 def run[**P, R](name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R: ...
 def run(name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-    """Calls the function and saves its value, unless the job has done so before. It never suspends the job.
+    """Calls the function and saves its value, unless the job has done so before. A success never suspends the job.
 
     The value is JSON of up to 256 KiB, and is decoded by the function's return annotation, also the first time. Without
     one, as in ``run("now", time.time)``, it must consist of built-in types, UUIDs, Decimals, dates, times and pydantic

@@ -257,7 +257,7 @@ class Sender:
         group: str = "",
         timeout: Duration | None = None,
     ) -> Iterator[Chunk]:
-        """Yields the output of a job's current attempt from its first byte, until the job is done.
+        """Yields the output of a job from its first byte, with that of its saved steps, until the job is done.
 
         The arguments and errors are those of wait, and ``timeout`` applies to the whole iteration. Instead of NoResult,
         the iteration ends with OutputLost if a part of the output is missing. Call wait afterwards for the result.
