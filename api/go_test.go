@@ -102,6 +102,9 @@ func membersOf(of types.Type) (members []types.Object) {
 	if fields, ok := of.Underlying().(*types.Struct); ok {
 		for field := range fields.Fields() {
 			members = append(members, field)
+			if field.Embedded() {
+				members = append(members, promotedFields(of, field)...)
+			}
 		}
 	}
 	if !types.IsInterface(of) {
@@ -111,6 +114,18 @@ func membersOf(of types.Type) (members []types.Object) {
 		members = append(members, method.Obj())
 	}
 	return slices.DeleteFunc(members, func(member types.Object) bool { return !member.Exported() })
+}
+
+// promotedFields returns the fields that a struct gets from one of its embedded fields.
+func promotedFields(of types.Type, embedded *types.Var) (promoted []types.Object) {
+	if fields, ok := embedded.Type().Underlying().(*types.Struct); ok {
+		for field := range fields.Fields() {
+			if found, _, _ := types.LookupFieldOrMethod(of, true, nil, field.Name()); found == field {
+				promoted = append(promoted, field)
+			}
+		}
+	}
+	return promoted
 }
 
 func goNames(t *testing.T) (lines []string) {

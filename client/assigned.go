@@ -131,7 +131,7 @@ func (k *Consumer) RunAssigned(ctx context.Context, h Handler) error {
 	if h == nil {
 		return invalid(protocol.OpRegister, "no handler")
 	}
-	if _, err := (&GroupOptions{Profile: k.opts.Profile}).rules(protocol.OpRegister); err != nil {
+	if err := k.checkRulesOfAssigned(); err != nil {
 		return err
 	}
 	if !k.running.CompareAndSwap(false, true) {

@@ -32,17 +32,17 @@ type ConsumerOptions struct {
 	// Create creates the group and the topic if they are missing, and logs a new topic. If the topic is deleted later,
 	// it is not created again, and Run returns ErrTopicNotFound.
 	Create bool
-	// Profile fills the rules of the group that nobody has set; see GroupOptions.Profile. If the option is set, Run logs a
-	// warning if it cannot fill them. RunAssigned applies it only to a group that it creates. Default: "jobs" for Run with
-	// Create, and otherwise none.
-	Profile string
-	// Ordered makes the group ordered: messages with the same Message.OrderKey run one at a time, in the order in which
-	// they were sent. An operator can turn the order off again. If the user lacks the right to turn it on, Run returns
-	// ErrNotAllowed. RunAssigned ignores the option, because it handles each queue in order.
-	Ordered bool
-	// Fair makes the group fair, unless it is ordered; see GroupOptions.Fair. It applies to an existing group as Ordered
-	// does. RunAssigned ignores the option.
-	Fair bool
+	// GroupOptions has the rules that the consumer states for its group, as in
+	// ConsumerOptions{MaxRate: 30, RatePer: time.Minute}. They apply while the consumer runs, unless an operator has
+	// set them; see docs/reference/group-rules.md. Run logs each value that does not apply, and returns ErrNotAllowed
+	// if the user may not apply a stricter limit or order. It refuses Assigned, Unassigned and Pause with ErrInvalid.
+	//
+	// Profile only fills the rules that nobody has set, and Run logs a warning if it cannot fill them. Its default is
+	// "jobs" for Run with Create, and otherwise none.
+	//
+	// RunAssigned applies Profile only to a group that it creates. It ignores Ordered and Fair, because it handles each
+	// queue in order, and refuses the other rules with ErrInvalid.
+	GroupOptions
 	// Priorities gives a topic that Create creates priorities; see TopicOptions.Priorities. An existing topic is left as
 	// it is. RunAssigned ignores the option.
 	Priorities bool
@@ -89,7 +89,8 @@ type ConsumerOptions struct {
 	// overwrite it.
 	ReuseMemory bool
 
-	// Invisible is the length of each new lease. Default: Message.Invisible, or else the group's invisible time.
+	// Invisible is the length of each new lease. Default: Message.Invisible, or else the group's invisible time,
+	// which GroupOptions.Invisible states.
 	Invisible time.Duration
 	// NoRenewals turns off the automatic renewal of leases.
 	NoRenewals bool
@@ -228,7 +229,7 @@ func (k *Consumer) run(ctx context.Context, batch int, call func(*work) error) e
 	if n := k.opts.Batch; n < 1 || n > protocol.MaxPopMessages {
 		return invalid(protocol.OpPop, "invalid Batch %d: must be 1 to %d", n, protocol.MaxPopMessages)
 	}
-	if _, err := (&GroupOptions{Profile: k.opts.Profile}).rules(protocol.OpRegister); err != nil {
+	if _, err := k.statedRules(); err != nil {
 		return err
 	}
 	if !k.running.CompareAndSwap(false, true) {

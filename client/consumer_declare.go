@@ -24,13 +24,47 @@ type DeclaredTask struct {
 	Scheduled bool   // the task has a schedule
 }
 
+// statedRules returns the rules that the options and Consumer.stated set one by one, without those of the profile.
+func (k *Consumer) statedRules() (protocol.GroupRules, error) {
+	const op = protocol.OpRegister
+	o := k.opts.GroupOptions
+	all, err := o.rules(op)
+	if err != nil {
+		return all, err
+	}
+	for i := range protocol.Rules {
+		if x := &protocol.Rules[i]; x.Get(&all) != 0 && !x.MayBeStated() {
+			return all, invalid(op, "a consumer cannot state the rule %s: set it with UpdateGroupWith", x.Name)
+		}
+	}
+	if err := cmp.Or(all.Validate(), all.CheckPeriods()); err != nil {
+		return all, refused(op, err)
+	}
+	o.Profile = ""
+	rules, _ := o.rules(op)
+	for _, v := range k.stated.Rules {
+		protocol.RuleNumbered(v.Number).Set(&rules, v.Value)
+	}
+	return rules, nil
+}
+
+// checkRulesOfAssigned refuses the rules that RunAssigned would not apply, because it declares nothing.
+func (k *Consumer) checkRulesOfAssigned() error {
+	const op = protocol.OpRegister
+	o := k.opts.GroupOptions
+	if o != (GroupOptions{Profile: o.Profile, Ordered: o.Ordered, Fair: o.Fair}) {
+		return invalid(op, "RunAssigned cannot state the rules of its group: set them with UpdateGroupWith")
+	}
+	_, err := o.rules(op)
+	return err
+}
+
 // declaration returns what the options and Consumer.stated say.
 func (k *Consumer) declaration(session uint64) *protocol.DeclareRequest {
 	r, o := k.stated, &k.opts
 	r.Session, r.Group, r.Topic, r.Create, r.Priorities = session, k.group, k.topic, o.Create, o.Priorities
 	r.Tags = slices.Compact(slices.Sorted(slices.Values(o.FilterTags)))
-	rules, _ := protocol.RulesOf(r.Rules)
-	rules.Ordered, rules.Fair = rules.Ordered || o.Ordered, rules.Fair || o.Fair
+	rules, _ := k.statedRules() // Run has checked them
 	r.Rules = rules.Values()
 	if profile, err := protocol.ProfileNamed(cmp.Or(o.Profile, protocol.WorkerProfile)); err == nil && (o.Create || o.Profile != "") {
 		fills := profile.Rules
@@ -129,7 +163,7 @@ func (s *Session) limitOnFailures(ctx context.Context) (uint8, error) {
 	}
 	var stated protocol.GroupRules
 	if r := s.run.Load(); r != nil {
-		stated, _ = protocol.RulesOf(r.k.stated.Rules)
+		stated, _ = r.k.statedRules()
 	}
 	if stated.MaxFailures == 0 || stated.MaxFailures == rules.MaxFailures || s.client.link.limits.Load().version < ownFailureLimitVersion {
 		return rules.MaxFailures, nil

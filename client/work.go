@@ -11,6 +11,10 @@ import (
 // is one:
 //
 //	func(o *client.ConsumerOptions) { o.ProgressTimeout = time.Minute }
+//
+// Such a function also states the rules of the group:
+//
+//	func(o *client.ConsumerOptions) { o.MaxPerKey, o.MaxRate, o.RatePer = 2, 30, time.Minute }
 type WorkOption func(*ConsumerOptions)
 
 // Handlers sets the number of handlers that run concurrently, from 1 to 4,096. Default: 1.

@@ -32,6 +32,12 @@ func (r GroupRules) Values() (list []RuleValue) {
 	return list
 }
 
+// MayBeStated reports whether a worker's code can state the rule, in any language. The others decide whether the worker
+// gets jobs at all.
+func (x *Rule) MayBeStated() bool {
+	return x.Name != "assigned" && x.Name != "unassigned" && x.Name != "pause"
+}
+
 // RulesOf is the inverse of GroupRules.Values. The error is a *RequestError.
 func RulesOf(values []RuleValue) (r GroupRules, err error) {
 	for _, v := range values {

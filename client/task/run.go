@@ -20,7 +20,8 @@ import (
 // this process dies, other workers get its jobs at once.
 //
 // Work starts one consumer for each topic, so client.Handlers counts per topic, and calls of the option OnSettled for
-// different topics can overlap. For pools of different sizes, use one Mux per topic.
+// different topics can overlap. The options also state the same group rules for every topic. For pools of different
+// sizes, or for different rules, use one Mux per topic.
 //
 // Work creates missing topics and groups. A new topic gets priorities. While Work runs, it declares the tasks' schedules, their
 // rules for unique keys, and the limits that their Retries and Timeout need. The option Profile, by default "jobs", fills

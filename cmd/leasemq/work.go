@@ -246,7 +246,7 @@ func workRulesParser(defaultProfile string) work.ParseRules {
 		}
 		var names []string
 		flags.VisitAll(func(f *pflag.Flag) {
-			if f.Name != "assigned" && f.Name != "pause" { // with these, the worker would get no jobs
+			if x, isRule := f.Value.(*ruleFlag); !isRule || x.rule.MayBeStated() {
 				names = append(names, f.Name)
 			}
 		})
