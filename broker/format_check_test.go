@@ -159,6 +159,9 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 	case codec.TypeStep:
 		var r codec.Step
 		decode(&r)
+		if r.Child.Topic != 0 && r.Ms == codec.ChildSharesKey {
+			return 16
+		}
 		if r.Op > codec.StepRestoreFailures || r.OutputState != 0 || r.Kind == uint8(protocol.StepRun) && r.FailedMs() != 0 {
 			return 16
 		}

@@ -304,7 +304,7 @@ func (s *Session) askForSteps(
 	}
 	l := s.client.link
 	c := l.newCall(protocol.OpStep, protocol.FlagCreate, 1<<minFrameClass)
-	c.frame.b, c.version3Bytes, c.answer = r.Append(c.frame.b), r.OutputsBytes(), a
+	c.frame.b, c.version3Bytes, c.answer = r.Append(c.frame.b), r.Version3Bytes(), a
 	owned, err := l.doInTurn(ctx, c)
 	if owned {
 		l.free(c)

@@ -219,6 +219,7 @@ func (d *Delivery) changeSteps(ctx context.Context, changes []stepChange) (resul
 		}
 		var a protocol.StepAnswer
 		request := &protocol.StepRequest{Session: s.id, Entries: entries[:n], Receipt: held.Receipt}
+		request.InheritedKeys = d.inheritedKeys(changes[len(changes)-len(entries):][:n])
 		err = s.askForSteps(ctx, request, changes[0].Output, &a)
 		if err == nil && len(a.Results) != n {
 			err = fmt.Errorf("leasemq: invalid answer from the broker: %d results for %d entries", len(a.Results), n)
@@ -288,6 +289,21 @@ func (c *Client) stepEntries(d *Delivery, changes []stepChange) ([]protocol.Step
 		}
 	}
 	return entries, nil
+}
+
+// inheritedKeys returns protocol.StepRequest.InheritedKeys for changes. Only the broker knows whether the group's rules
+// let a child inherit.
+func (d *Delivery) inheritedKeys(changes []stepChange) (keys []string) {
+	key := d.OrderKey()
+	for i, x := range changes {
+		if key != "" && x.InheritOrderKey && x.Child.Topic == d.Topic {
+			if keys == nil {
+				keys = make([]string, len(changes))
+			}
+			keys[i] = key
+		}
+	}
+	return keys
 }
 
 func (p *Producer) encodeChild(m *Message) ([]byte, error) {

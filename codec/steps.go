@@ -108,7 +108,7 @@ type Step struct {
 	Hash  uint64    // identifies the step within its job
 
 	AddedMs int64
-	Ms      int64 // the length of a sleep, a time-out, or the time that a function has run
+	Ms      int64 // the length of a sleep, a time-out, or the time that a function has run; see also ChildSharesKey
 	// DeadlineMs is when a sleep ends, a time-out passes, or a child misses its start deadline; 0 for never.
 	DeadlineMs int64
 
@@ -361,3 +361,10 @@ func (r *FinishedStepRow) Decode(b []byte) error {
 	copy(r.ChildID[:], f.take(len(r.ChildID)))
 	return f.end()
 }
+
+// ChildSharesKey is the Step.Ms of a child that got its parent's order key while their group was not ordered. It needs
+// the format ChildSharesKeyFormat.
+const (
+	ChildSharesKey       = 1
+	ChildSharesKeyFormat = 16
+)

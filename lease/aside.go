@@ -94,6 +94,7 @@ func (t *Table) isBlockedWithoutLease(i uint32) bool {
 func (t *Table) makeUnready(i uint32) {
 	t.leaveReady(t.cursors.Mut(t.entries.At(i).cursor), i)
 	if l := t.keyQueueOf(i); l != 0 {
+		t.yieldKey(i, l)
 		t.Keys.Refresh(l)
 	}
 }

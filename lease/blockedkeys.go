@@ -19,7 +19,8 @@ func (t *Table) EachBlockingJob(group, from uint32, limit int, visit func(Blocki
 	isOrdered, holdsDead := t.Keys.IsOrdered(group), t.Keys.HoldsDead(group)
 	return t.Keys.EachJobOfFullKey(group, from, limit, func(job keytable.KeyJob, hash uint64) {
 		e := t.find(t.byID[job.Sub], job.Queue, job.Offset)
-		if cause, blocks := e.blockCause(isOrdered, holdsDead); blocks {
+		yields := t.Keys.IsYielding(t.cursors.At(e.cursor).keys, e.offset)
+		if cause, blocks := e.blockCause(isOrdered, holdsDead); blocks && !yields {
 			visit(BlockingJob{job, hash, cause, e.sinceMs})
 		}
 	})

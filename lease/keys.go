@@ -19,8 +19,11 @@ func (t *Table) SetKeyRules(group uint32, rules keytable.Rules, stampMs int64) {
 	for _, slot := range t.ofGroup[group] { // several messages of one key could otherwise wait for each other's order
 		t.endAside(slot)
 	}
-	hadRules := t.Keys.HasKeyRules(group)
+	hadRules, wasOrdered := t.Keys.HasKeyRules(group), t.Keys.IsOrdered(group)
 	t.Keys.SetRules(group, rules, stampMs)
+	if rules.Ordered && !wasOrdered {
+		t.FindYielding()
+	}
 	if !hadRules {
 		t.trackKeys(group)
 	}
@@ -104,6 +107,7 @@ func (t *Table) joinKey(i uint32, hash uint64) {
 		t.makeReady(i)
 		return
 	}
+	t.yieldKey(i, l)
 	t.Keys.Refresh(l)
 	t.reportBlocker(i)
 }
@@ -112,6 +116,7 @@ func (t *Table) joinKey(i uint32, hash uint64) {
 func (t *Table) keyMessageRequeued(i uint32) {
 	if l := t.keyQueueOf(i); l != 0 {
 		t.Keys.Count(l, keytable.Requeued, 1)
+		t.yieldKey(i, l)
 		t.Keys.Refresh(l)
 		t.reportBlocker(i)
 	}

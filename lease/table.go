@@ -177,6 +177,8 @@ type Table struct {
 	HasWaited func(codec.JobPlace) bool
 	// AwaitedIn, if not nil, lists in the same way the jobs of a subscription whose parents wait for them.
 	AwaitedIn func(sub uint32) []codec.ChildPlace
+	// SharesKey, if not nil, reports whether a job has given its order key to a child; see yield.go.
+	SharesKey func(codec.JobPlace) bool
 	// OnDropped, if not nil, is called like OnChanged when the messages at the offsets [from, end) were deleted before
 	// their first delivery. The table does not remember that ending. Messages with an entry or a tombstone are exempt.
 	OnDropped func(sub uint32, queue uint16, from, end uint64)
@@ -511,6 +513,7 @@ func (t *Table) makeReady(i uint32) {
 	t.addSuspect(i)
 	c := t.cursors.Mut(e.cursor)
 	if l := t.keyQueueOf(i); l != 0 {
+		t.Keys.SetYielding(c.keys, e.offset, false)
 		t.Keys.AddReady(l, i)
 		// A key queue that was already open may have only blocked messages that a limit on unsettled messages holds back.
 		if !t.Keys.IsOpen(l) {

@@ -5226,7 +5226,7 @@ func (m *StepRequest) Append(dst []byte) []byte {
 		dst = appendLong(dst, x.Data)
 	}
 	dst = appendShort(dst, m.Receipt)
-	if len(m.Outputs) == 0 {
+	if len(m.Outputs) == 0 && len(m.InheritedKeys) == 0 {
 		return dst
 	}
 	dst = appendCount(dst, len(m.Outputs))
@@ -5234,6 +5234,13 @@ func (m *StepRequest) Append(dst []byte) []byte {
 		x := &m.Outputs[i]
 		dst = append(dst, uint8(x.State))
 		dst = appendLong(dst, x.Data)
+	}
+	if len(m.InheritedKeys) == 0 {
+		return dst
+	}
+	dst = appendCount(dst, len(m.InheritedKeys))
+	for i := range m.InheritedKeys {
+		dst = appendShort(dst, m.InheritedKeys[i])
 	}
 	return dst
 }
@@ -5265,8 +5272,21 @@ func (m *StepRequest) Decode(b []byte) error {
 			x.State = StepOutputState(r.u8("state"))
 			x.Data = r.long("data")
 		}
-		if len(m.Outputs) == 0 {
+		r.list = ""
+		if len(m.Outputs) == 0 && len(r.b) == 0 {
 			r.fail(Invalid, "outputs", 0, "is present but empty")
+		}
+	}
+	if len(r.b) == 0 {
+		m.InheritedKeys = m.InheritedKeys[:0]
+	} else {
+		m.InheritedKeys = resize(m.InheritedKeys, r.count("inherited keys", 1, MaxStepEntries))
+		for i := range m.InheritedKeys {
+			r.entry("inherited keys", i)
+			r.text("inherited keys", MaxFieldBytes, &m.InheritedKeys[i])
+		}
+		if len(m.InheritedKeys) == 0 {
+			r.fail(Invalid, "inherited keys", 0, "is present but empty")
 		}
 	}
 	return r.done()

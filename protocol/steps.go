@@ -152,12 +152,16 @@ func (op StepOp) takesKey() bool {
 // StepRequest changes the steps of a leased job. The broker decides the entries in order. If it refuses one, it refuses
 // the request, and the earlier entries stay in effect.
 //
-//wire:layout "STEP request" Session Entries:max=MaxStepEntries Receipt Outputs:max=MaxStepEntries,optional
+//wire:layout "STEP request" Session Entries:max=MaxStepEntries Receipt Outputs:max=MaxStepEntries,placeholder
+//wire:layout InheritedKeys:max=MaxStepEntries,optional
 type StepRequest struct {
 	Session uint64
 	Entries []StepEntry // 1 to MaxStepEntries
 	Receipt []byte
 	Outputs []StepOutput // none, or one for each entry; needs version 3
+	// InheritedKeys is empty, or has for each entry the job's order key if a child may inherit it, and otherwise "". It
+	// needs version 3.
+	InheritedKeys []string
 }
 
 // StepEntry is one operation on a step. StepOp says which fields it uses.
@@ -201,7 +205,32 @@ func (m *StepRequest) Validate() error {
 	if len(m.Entries) > MaxStepEntries {
 		return checkEntries(len(m.Entries), MaxStepEntries)
 	}
-	return cmp.Or(checkBatchData(len(m.Entries), total), m.validateOutputs())
+	return cmp.Or(checkBatchData(len(m.Entries), total), m.validateOutputs(), m.validateInheritedKeys())
+}
+
+func (m *StepRequest) validateInheritedKeys() error {
+	if n := len(m.InheritedKeys); n != 0 && n != len(m.Entries) {
+		return invalid(0, "a request with %d entries has %d inherited keys", len(m.Entries), n)
+	}
+	for i, key := range m.InheritedKeys {
+		if x := &m.Entries[i]; key != "" && x.Op != SendChild && x.Op != AddChild {
+			return invalid(0, "step %q has an inherited key, but the operation %d sends no child", x.Name, x.Op)
+		}
+	}
+	return nil
+}
+
+// Version3Bytes returns the length of the end of the body that needs version 3 of the protocol.
+func (m *StepRequest) Version3Bytes() int {
+	const countBytes = 4
+	if len(m.InheritedKeys) == 0 {
+		return m.OutputsBytes()
+	}
+	n := max(m.OutputsBytes(), countBytes) + countBytes
+	for _, key := range m.InheritedKeys {
+		n += 1 + len(key)
+	}
+	return n
 }
 
 // Validate checks the operation, the name and the limits of an entry. It does not check the message of a child.

@@ -133,11 +133,16 @@ func describe(b *strings.Builder, name string, v reflect.Value) {
 					continue
 				}
 			}
+			r, isStep := v.Interface().(StepRequest)
+			if isStep && field == "outputs" && len(r.Outputs) == 0 && len(r.InheritedKeys) > 0 {
+				b.WriteString("# outputs: 0\n")
+			}
 			describe(b, strings.TrimSpace(name+" "+field), v.Field(i))
 		}
 	case reflect.Slice:
 		if v.Len() == 0 && (name == "suspects" || name == "holdups" || name == "endings" || name == "counted" || name == "stalled" ||
-			name == "hand overs" || name == "duplicates" || name == "details" || name == "periods ms" || name == "overrides") { // without any there is no list
+			name == "hand overs" || name == "duplicates" || name == "details" || name == "periods ms" ||
+			name == "overrides" || name == "inherited keys") { // without any there is no list
 			return
 		}
 		fmt.Fprintf(b, "# %s: %d\n", name, v.Len())
@@ -686,6 +691,10 @@ func vectors() []vector {
 			Session: session, Receipt: make([]byte, ReceiptBytes), Entries: []StepEntry{{Op: SaveValue, Name: "say", Data: []byte("1")}},
 			Outputs: []StepOutput{{State: StepOutputWhole, Data: []byte("Paris.")}},
 		}).of("output"),
+		request("STEP", OpStep, &StepRequest{
+			Session: session, Receipt: make([]byte, ReceiptBytes), InheritedKeys: []string{"tenant-7"},
+			Entries: []StepEntry{{Op: SendChild, Name: "mail", Topic: "tasks", Data: make([]byte, 16)}},
+		}).of("inherited keys"),
 		answer("LIST_STEPS", OpListSteps, &ListStepsAnswer{
 			Rows:    []StepRow{{Kind: StepRun, State: StepDone, Name: "say", HasValue: true, ValueBytes: 1, Value: []byte("1")}},
 			Details: []StepDetail{{}}, Tries: []StepTries{{}}, Outputs: []StepOutput{{State: StepOutputWhole, Data: []byte("Paris.")}},

@@ -36,8 +36,11 @@ func newChild[A, R any](ctx context.Context, key string, t *task.Task[A, R], arg
 	for _, f := range hooks {
 		f(ctx, m)
 	}
-	inherits := m.Priority == client.PriorityNormal && !taskinfo.StatesPriority(t, options)
-	return attempt.Child{Key: key, Message: m, InheritsPriority: inherits}, nil
+	return attempt.Child{
+		Key: key, Message: m,
+		InheritsPriority: m.Priority == client.PriorityNormal && !taskinfo.StatesPriority(t, options),
+		InheritsOrderKey: m.OrderKey == "" && !taskinfo.StatesOrderKey(t, options),
+	}, nil
 }
 
 // Send sends a job exactly once, and returns its id without waiting for it. The job goes on when its sender ends. It cannot

@@ -37,7 +37,9 @@ type world struct {
 	server          *brokertest.Server
 	stopWorker      func()
 	progressTimeout time.Duration
-	log             logtest.Buffer // of the client
+	handlers        int                 // 0 for one
+	rules           client.GroupOptions // that the worker states
+	log             logtest.Buffer      // of the client
 
 	mu     sync.Mutex
 	events map[string]int
@@ -109,7 +111,8 @@ func (w *world) deploy(mux *task.Mux) {
 	ctx, cancel := context.WithCancel(w.ctx)
 	var running sync.WaitGroup
 	running.Go(func() {
-		if err := mux.Work(ctx, w.client, client.Handlers(1), func(o *client.ConsumerOptions) { o.ProgressTimeout = w.progressTimeout }); err != nil {
+		options := func(o *client.ConsumerOptions) { o.ProgressTimeout, o.GroupOptions = w.progressTimeout, w.rules }
+		if err := mux.Work(ctx, w.client, client.Handlers(w.handlers), options); err != nil {
 			w.Error(err)
 		}
 	})

@@ -131,7 +131,10 @@ func Replace() SendOption { return func(m *client.Message) { m.Replace = true } 
 
 // OrderKey sets the key by which an ordered or fair group, or one with limits per key, schedules the job. All tasks of a
 // topic share these keys.
-func OrderKey(key string) SendOption { return func(m *client.Message) { m.OrderKey = key } }
+//
+// In a group that is fair or limits its keys, but is not ordered, a step's child in its parent's topic inherits the
+// parent's key unless it has this option. OrderKey("") gives the child no key.
+func OrderKey(key string) SendOption { return taskinfo.OrderKey(key).Set }
 
 // StartWithin makes the job dead if an attempt cannot start within d from when the job is first ready.
 func StartWithin(d time.Duration) SendOption { return func(m *client.Message) { m.StartWithin = d } }

@@ -327,6 +327,7 @@ func (l *Loader) Finish() error {
 	if err := cmp.Or(l.assigned.Finish(), l.steps.Finish()); err != nil {
 		return err
 	}
+	l.st.Leases.FindYielding()
 	l.st.Topics.sortPlaces()
 	if err := l.st.Stored.Loaded(); err != nil {
 		return err

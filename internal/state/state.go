@@ -89,6 +89,7 @@ func New(segmentBytes uint64, onViolation func(string)) *State {
 	st.Topics = newTopics(st.violate)
 	st.Steps = steptable.New(stepJobs{st}, st.violate)
 	st.Leases.HasWaited, st.Leases.AwaitedIn = st.Steps.HasWaited, st.awaitedIn
+	st.Leases.SharesKey = st.Steps.SharesKey
 	st.Sessions.OnViolation = onViolation
 	st.Leases.OnViolation = onViolation
 	st.Leases.LevelQueues = func(topic uint32) uint16 { return st.Topics.At(st.Topics.SlotOf(topic)).LevelQueues() }

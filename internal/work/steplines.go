@@ -52,7 +52,7 @@ type childLine struct {
 	Topic         string            `json:"topic"`
 	Tag           string            `json:"tag"`
 	Key           string            `json:"key"`
-	OrderKey      string            `json:"order_key"`
+	OrderKey      *string           `json:"order_key"` // if it is absent, the child may inherit one
 	Priority      string            `json:"priority"`
 	StartWithinMs float64           `json:"start_within_ms"`
 	Properties    map[string]string `json:"properties"`
@@ -253,7 +253,10 @@ func (l *stepLine) children(mayInherit bool) []attempt.Child {
 	children := make([]attempt.Child, len(l.Children))
 	for i, c := range l.Children {
 		m := &client.Message{
-			Topic: c.Topic, Tag: c.Tag, Key: c.Key, OrderKey: c.OrderKey, StartWithin: fromMs(c.StartWithinMs), Body: c.BodyBase64,
+			Topic: c.Topic, Tag: c.Tag, Key: c.Key, StartWithin: fromMs(c.StartWithinMs), Body: c.BodyBase64,
+		}
+		if c.OrderKey != nil {
+			m.OrderKey = *c.OrderKey
 		}
 		if m.Body == nil {
 			m.Body = []byte(c.Body)
@@ -270,7 +273,9 @@ func (l *stepLine) children(mayInherit bool) []attempt.Child {
 			return codec.PropertyRank(a.Name) - codec.PropertyRank(b.Name)
 		})
 		inherits := mayInherit && c.Priority == "" && cmp.Or(properties[codec.PropertyPriority], "normal") == "normal"
-		children[i] = attempt.Child{Key: c.ChildKey, Message: m, InheritsPriority: inherits}
+		children[i] = attempt.Child{
+			Key: c.ChildKey, Message: m, InheritsPriority: inherits, InheritsOrderKey: c.OrderKey == nil,
+		}
 	}
 	return children
 }

@@ -472,6 +472,26 @@ def passes_its_priority_on() -> list[str]:
     return list(step.gather("all", {n: child.message() for n, child in enumerate(children)}).values())
 
 
+def own_keys() -> str:
+    job = current_job()
+    return f"{job.order_key} {job.properties['leasemq-priority']}"
+
+
+app.configure_tasks("tenants", max_per_key=1)
+of_tenant, of_nobody = app.task(topic="tenants")(own_keys), app.task(name="of_nobody")(own_keys)
+
+
+@app.task(topic="tenants", steps=True, priority="high")
+def passes_its_order_key_on() -> list[str]:
+    children = of_tenant, of_tenant.options(order_key="other"), of_tenant.options(order_key=""), of_nobody
+    return list(step.gather("all", {n: child.message() for n, child in enumerate(children)}).values())
+
+
+@app.task(steps=True)
+def keeps_its_order_key() -> str:
+    return step.call("call", of_nobody.message())
+
+
 @app.task(steps=True)
 def keeps_a_wait_open() -> str:
     step.wait("ask", str, signal="approved", timeout=0, keep_open=True)

@@ -402,6 +402,12 @@ def test_a_child_inherits_a_priority_unless_it_states_one_or_has_an_order_key(wo
     assert world.finish(tasks.passes_its_priority_on.send()) == ["high", "normal", "normal", "normal"]
 
 
+def test_a_child_in_a_topic_with_limits_per_key_inherits_the_order_key_unless_it_states_one(world):
+    job = tasks.passes_its_order_key_on.options(order_key="acme").send()
+    assert world.finish(job) == ["acme high", "other normal", " high", " high"]
+    assert world.finish(tasks.keeps_its_order_key.options(order_key="acme").send()) == " normal"
+
+
 def test_a_wait_that_stays_open_accepts_signals_after_its_timeout(world):
     job = tasks.keeps_a_wait_open.send()
     world.reach(job, "suspended", "go")

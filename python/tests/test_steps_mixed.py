@@ -29,6 +29,18 @@ SOURCE = """
     def charge() -> None:
         step.run("charge", broken)
 """
+TENANTS = """
+    from leasemq import step
+    app.configure_tasks(max_per_key=1)
+
+    @app.task
+    def child() -> None:
+        note(f"key={leasemq.current_job().order_key}")
+
+    @app.task(steps=True)
+    def parent() -> None:
+        step.call("call", child.message())
+"""
 
 
 @pytest.fixture(scope="module")
@@ -98,3 +110,28 @@ def test_branches_wait_and_retry_on_a_broker_of_the_release(release, tmp_path, m
             worker.terminate()
             worker.wait(PATIENCE)
         assert project.notes() == ["try"] * 3
+
+
+def test_only_the_children_of_this_worker_inherit_an_order_key(project, sender, release):
+    project.write(TENANTS)
+    job = sender.send("tasks", {}, tag="worker.parent", order_key="acme")
+    run_released_worker(project, release, lambda: sender.status(job).state == "done", "the job")
+    sender.send("tasks", {}, tag="worker.parent", order_key="acme")
+    assert project.drain() == ["key=", "key=acme"]
+
+
+def test_a_child_runs_without_an_order_key_on_a_broker_of_the_release(release, tmp_path, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setenv("LEASEMQ_BINARY", release["LEASEMQ_BINARY"])
+        broker = Broker(timeout=PATIENCE)
+    with broker, leasemq.Sender(broker.addr, timeout=PATIENCE) as sender:
+        project = Project(broker, tmp_path)
+        project.write(TENANTS)
+        job = sender.send("tasks", {}, tag="worker.parent", order_key="acme")
+        worker = subprocess.Popen([*WORKER, "--addr", broker.addr], cwd=tmp_path)
+        try:
+            sender.wait(job)
+        finally:
+            worker.terminate()
+            worker.wait(PATIENCE)
+        assert project.notes() == ["key="]

@@ -42,7 +42,9 @@ type Children interface {
 type Store struct {
 	Clock    *Clock
 	Priority client.Priority // the job's, which its children can inherit
-	children Children
+	// Topic and OrderKey are the job's. The key is empty unless the group lets children inherit it.
+	Topic, OrderKey string
+	children        Children
 
 	mu                              sync.Mutex
 	rows                            []*row
@@ -212,6 +214,9 @@ func (s *Store) add(key rowKey, x plumbing.StepChange) (r *row, err error) {
 		child := *x.Child
 		if x.InheritPriority && child.OrderKey == "" {
 			child.Priority = s.Priority
+		}
+		if x.InheritOrderKey && child.Topic == s.Topic {
+			child.OrderKey = s.OrderKey
 		}
 		if id, err = s.children.Send(&child); err != nil {
 			return nil, err

@@ -22,19 +22,36 @@ func isPriority[O ~func(*client.Message)](option O) bool {
 	return reflect.ValueOf(option).Pointer() == reflect.ValueOf(Priority(0).Set).Pointer()
 }
 
+// OrderKey is the value of the option task.OrderKey.
+type OrderKey string
+
+// Set gives m the order key.
+func (k OrderKey) Set(m *client.Message) { m.OrderKey = string(k) }
+
+// isOrderKey is like isPriority, because the empty key leaves no trace either.
+func isOrderKey[O ~func(*client.Message)](option O) bool {
+	return reflect.ValueOf(option).Pointer() == reflect.ValueOf(OrderKey("").Set).Pointer()
+}
+
 // Task is embedded in a task.Task.
-type Task struct{ statesPriority bool }
+type Task struct{ statesPriority, statesOrderKey bool }
 
 func (t *Task) info() *Task { return t }
 
 // NoteDefault records that an option applies to all jobs of a task.
 func NoteDefault(t *Task, option func(*client.Message)) {
 	t.statesPriority = t.statesPriority || isPriority(option)
+	t.statesOrderKey = t.statesOrderKey || isOrderKey(option)
 }
 
 // StatesPriority reports whether a task or one of the options sets a priority, even the normal one.
 func StatesPriority[O ~func(*client.Message)](task interface{ info() *Task }, options []O) bool {
 	return task.info().statesPriority || slices.ContainsFunc(options, isPriority)
+}
+
+// StatesOrderKey reports whether a task or one of the options sets an order key, even the empty one.
+func StatesOrderKey[O ~func(*client.Message)](task interface{ info() *Task }, options []O) bool {
+	return task.info().statesOrderKey || slices.ContainsFunc(options, isOrderKey)
 }
 
 // Mux is embedded in a task.Mux.

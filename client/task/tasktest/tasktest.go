@@ -62,6 +62,9 @@ type Queue struct {
 	// job dead, so that a bug is not retried out of sight. client.RetryAfter, client.ErrReject and the errors of
 	// a step's function are always allowed.
 	AllowFailures bool
+	// Rules are the group rules that the worker states. They only decide whether a child inherits its parent's
+	// order key. Set them before the first send.
+	Rules client.GroupOptions
 
 	// NoRestarts keeps a job from starting again after step.Run, step.Try or step.Do has saved a value. Such a restart uses no
 	// try and is no new attempt, but middleware and all code outside steps run again. It is left out while another step is
@@ -152,6 +155,9 @@ func (q *Queue) store(m *client.Message) (client.SendResult, error) {
 	e := &entry{Job: Job{ID: stored.ID, Task: m.Tag, Body: slices.Clone(m.Body), State: ready}, stored: stored}
 	e.steps = memsteps.New(&q.clock, children{q})
 	e.steps.Priority = m.Priority
+	if r := &q.Rules; !r.Ordered && (r.Fair || r.MaxPerKey > 0 || r.MaxKeyRate > 0) {
+		e.steps.Topic, e.steps.OrderKey = m.Topic, m.OrderKey
+	}
 	if m.Delay > 0 || m.DelayLevel > 0 || m.DeliverAt.After(time.Now()) {
 		e.State = delayed
 	}

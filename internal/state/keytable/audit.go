@@ -33,7 +33,11 @@ func (t *Table) Audit(stateOf func(slot uint32, queue uint16, offset uint64) (s 
 		if c.sub == 0 {
 			continue
 		}
-		switch s, isReady := stateOf(c.sub, c.queue, m.offset); s {
+		s, isReady := stateOf(c.sub, c.queue, m.offset)
+		if t.IsYielding(m.cursor, m.offset) && (s != Requeued || isReady) {
+			return fmt.Errorf("offset %d yields its key, but does not wait", m.offset)
+		}
+		switch s {
 		case Leased:
 			of(m.cursor, m.keyQueue).leased++
 		case Requeued:

@@ -83,6 +83,7 @@ func (t *Table) DropCursor(ci uint32) {
 // Forget frees a message of the dropped cursor ci, if it has joined a key queue.
 func (t *Table) Forget(ci uint32, offset uint64) {
 	if m := t.keyMembers.Find(ci, offset); m != 0 {
+		t.SetYielding(ci, offset, false)
 		t.keyMembers.Remove(m)
 	}
 }

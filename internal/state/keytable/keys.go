@@ -141,6 +141,7 @@ func (t *Table) leaseRoomOfKey(k uint32) (room, leased uint32, limit Limit) {
 			continue
 		}
 		leased, nRequeued, nReady, dead = leased+x.leased, nRequeued+x.requeued, nReady+x.ready.count, dead+x.dead
+		nRequeued -= t.yielding.inQueue[l]
 	}
 	limit = g.limitOf(key.hash)
 	if g.Ordered && key.hash != NoKey {

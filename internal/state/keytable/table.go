@@ -79,7 +79,8 @@ type Table struct {
 	recheckKeysBelow uint32              // Advance must still refresh the keys below this index
 	loadedLeasesMs   map[uint32]int64    // by key: see NoteLoadedLease
 	rankHeads        map[uint32][]uint32 // by cursor: the first open keyQueue of each rank above 0 (fair.go)
-	turns            uint32              // how often a keyQueue has opened or had its turn
+	yielding         yieldingMessages
+	turns            uint32 // how often a keyQueue has opened or had its turn
 }
 
 // New returns an empty table.

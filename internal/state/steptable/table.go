@@ -272,6 +272,21 @@ func (t *Table) Usage(p codec.JobPlace) Usage {
 	return Usage{int(j.steps), int(j.children), int(j.signals), j.bytes, uint64(j.signalBytes), j.recovery > 0}
 }
 
+// SharesKey reports whether a job has a child with codec.ChildSharesKey, whether or not that child has ended.
+func (t *Table) SharesKey(p codec.JobPlace) bool {
+	j := t.findJob(p)
+	if j == 0 {
+		return false
+	}
+	for i := t.jobs.Rows.At(j).first; i != 0; i = t.steps.Rows.At(i).next {
+		s := t.steps.Rows.At(i)
+		if (s.kind == protocol.StepChild || s.kind == protocol.StepSend) && s.ms == codec.ChildSharesKey {
+			return true
+		}
+	}
+	return false
+}
+
 // IsOpen reports whether a job has steps or signals, and is neither finished nor dead.
 func (t *Table) IsOpen(p codec.JobPlace) bool {
 	if t.findJob(p) == 0 {

@@ -17,6 +17,9 @@ type StepChange[Message any] struct {
 	// InheritPriority gives Child the job's priority instead of the normal one, unless it has an order key or its topic has
 	// no priorities.
 	InheritPriority bool
+	// InheritOrderKey gives Child, which has no order key, that of the job, if it is in the job's topic and the group
+	// is fair or limits its keys, but is not ordered.
+	InheritOrderKey bool
 	Output          protocol.StepOutput // package client sets it for protocol.SaveValue
 }
 

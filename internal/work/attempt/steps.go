@@ -174,10 +174,15 @@ type Child struct {
 	Message *client.Message
 	// InheritsPriority says that neither the child nor its task states a priority.
 	InheritsPriority bool
+	// InheritsOrderKey says the same about an order key, even the empty one.
+	InheritsOrderKey bool
 }
 
 func (a *Attempt) sending(op protocol.StepOp, name string, c Child) plumbing.StepChange {
-	return plumbing.StepChange{Op: op, Name: name, Key: c.Key, Child: a.childOf(c.Message, name, c.Key), InheritPriority: c.InheritsPriority}
+	return plumbing.StepChange{
+		Op: op, Name: name, Key: c.Key, Child: a.childOf(c.Message, name, c.Key),
+		InheritPriority: c.InheritsPriority, InheritOrderKey: c.InheritsOrderKey,
+	}
 }
 
 // Gather sends each child whose key the step has not sent before, and suspends the job until all children of the step

@@ -12,7 +12,7 @@ from contextlib import ExitStack
 from typing import Any
 
 from ._errors import JobNotFound, Refused, Reject
-from ._message import UNSTATED_PRIORITY, Message, Sent, milliseconds, to_bytes, to_json
+from ._message import NO_ORDER_KEY, UNSTATED_PRIORITY, Message, Sent, milliseconds, to_bytes, to_json
 from ._sender import history, jobwire, wire
 from ._sender.sender import Sender
 from ._steps import MAX_NAME_BYTES, Exchange, Line, OnReply, Steps
@@ -164,6 +164,8 @@ def _fields_of(steps: Steps, name: str, topic: str, message: Message) -> Line:
     except (TypeError, ValueError) as error:
         raise steps.reject(f"cannot send a child of step {name!r}: {error}") from None
     fields: Line = {"topic": topic, "body_base64": base64.b64encode(body).decode()}
+    if message.order_key is NO_ORDER_KEY:
+        fields["order_key"] = ""
     optional = {
         "tag": message.tag,
         "key": message.key,

@@ -19,13 +19,16 @@ type Duration = float | timedelta | str
 Priority = Literal["high", "normal", "low"]
 
 
-class _Unstated(str):
+class _Marked(str):
     def __reduce__(self) -> tuple[type[str], tuple[str]]:
         return str, (str(self),)
 
 
-UNSTATED_PRIORITY = cast(Priority, _Unstated("normal"))
+UNSTATED_PRIORITY = cast(Priority, _Marked("normal"))
 """The default priority of a task. It equals "normal", but a child with this very object gets its parent's priority."""
+
+NO_ORDER_KEY: str = _Marked("")
+"""An empty order key that the code has stated. A child with this very object does not inherit its parent's key."""
 
 JobState = Literal[
     "delayed",

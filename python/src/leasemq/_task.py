@@ -15,7 +15,7 @@ from typing import Any, Protocol, overload
 from ._definition import Definition
 from ._errors import JobNotFound, NoResult, OutputLost, Refused
 from ._job import Job, running_job
-from ._message import Duration, Message, Priority
+from ._message import NO_ORDER_KEY, Duration, Message, Priority
 from ._result import Chunk, JobStatus, JobStep, Result
 from ._sender import search, steplist, tracking, wire
 from ._sender.jobwire import JobRef
@@ -336,6 +336,8 @@ class TaskSender[**P, R]:
         """Returns a sender whose jobs have these options, which Message describes. None leaves an option as it is.
 
         A unique key belongs to the task: the message's key is the task's name, a colon and ``unique_key``.
+
+        With ``order_key=""``, the child of a step does not inherit its parent's order key.
         """
         given: dict[str, Any] = {
             "delay": delay,
@@ -343,7 +345,7 @@ class TaskSender[**P, R]:
             "priority": priority,
             "unique_key": None if unique_key is None else self._qualify(unique_key),
             "replace": replace,
-            "order_key": order_key,
+            "order_key": NO_ORDER_KEY if order_key == "" else order_key,
             "key": key,
             "properties": properties,
         }

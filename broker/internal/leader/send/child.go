@@ -15,10 +15,18 @@ import (
 type Child struct {
 	Message
 	inherited *Message // the same with its parent's priority, for a topic that has priorities; may be nil
+	keyed     *Message // the same with its parent's order key and priority; may be nil
 }
 
-// ReadChild checks the encoded message of a child job, which may inherit the priority ofParent. It needs no lock.
-func (sd *Sender) ReadChild(payload []byte, ofParent protocol.Priority) (Child, error) {
+// MayInheritKey reports whether the child has no order key, and its parent offers one.
+func (c *Child) MayInheritKey() bool { return c.keyed != nil }
+
+// WithInheritedKey returns the child with its parent's order key, for its parent's topic. It needs MayInheritKey.
+func (c *Child) WithInheritedKey() *Child { return &Child{Message: *c.keyed} }
+
+// ReadChild checks the encoded message of a child job, which may inherit the priority ofParent, and parentsKey unless
+// that is empty. It needs no lock.
+func (sd *Sender) ReadChild(payload []byte, ofParent protocol.Priority, parentsKey string) (Child, error) {
 	var v codec.View
 	var m Child
 	sd.read(&m.Message, payload, &v)
@@ -32,7 +40,33 @@ func (sd *Sender) ReadChild(payload []byte, ofParent protocol.Priority) (Child, 
 	case ofParent != protocol.PriorityNormal && m.priority == protocol.PriorityNormal && len(v.OrderKey) == 0:
 		m.inherited = sd.withPriority(&v, ofParent)
 	}
+	if parentsKey != "" && len(v.OrderKey) == 0 {
+		var err error
+		m.keyed, err = sd.withOrderKey(cmp.Or(m.inherited, &m.Message), parentsKey)
+		return m, err
+	}
 	return m, nil
+}
+
+// withOrderKey returns a valid message with an order key. If the message has a plain key, that still selects its queue,
+// because an assigned group may rely on it.
+func (sd *Sender) withOrderKey(plain *Message, key string) (*Message, error) {
+	var v codec.View
+	if err := v.Parse(plain.Payload); err != nil {
+		return nil, err
+	}
+	x := v.Message()
+	x.OrderKey = key
+	payload, err := x.Append(nil)
+	if err != nil {
+		return nil, err
+	}
+	var m Message
+	sd.read(&m, payload, &v)
+	if plain.routed {
+		m.route = plain.route
+	}
+	return &m, nil
 }
 
 // withPriority returns the message v with a priority, or nil if its properties have no room for one.

@@ -74,7 +74,7 @@ func (ss *Steps) Read(body []byte, features uint64) (*Request, error) {
 		}
 		var err error
 		if x.sendsChild() {
-			x.message, err = ss.leader.Sender.ReadChild(x.Data, x.inheritedPriority(features))
+			x.message, err = ss.leader.Sender.ReadChild(x.Data, x.inheritedPriority(features), r.inheritedKey(i))
 		} else {
 			err = ss.checkValue(x.Name, x.Data)
 		}
@@ -116,6 +116,9 @@ func LogBytes(body []byte) int {
 func (ss *Steps) Change(o *request.Request, r *Request, held *lease.Receipt, backOff BackOff) {
 	c := change{Steps: ss, o: o, held: held, backOff: backOff, job: jobOf(held), nowMs: ss.DelayNowMs()}
 	if len(r.Outputs) > 0 && o.Version < 3 && o.Refused(errOutputNeedsVersion) {
+		return
+	}
+	if len(r.InheritedKeys) > 0 && o.Version < 3 && o.Refused(errInheritedKeysNeedVersion) {
 		return
 	}
 	answer := protocol.StepAnswer{Results: make([]protocol.StepResult, len(r.entries))}
@@ -291,7 +294,11 @@ func (c *change) addChild(x *entry, rec *codec.Step) error {
 	if withinMs := codec.StartWithin(x.Data); withinMs != 0 {
 		rec.DeadlineMs = c.StampMs() + min(withinMs, protocol.MaxStepMs)
 	}
-	return c.leader.Sender.StoreChild(c.o, x.Topic, &x.message, func(place codec.ChildPlace) {
+	child, sharesKey := c.passOrderKey(x)
+	if sharesKey {
+		rec.Ms = codec.ChildSharesKey
+	}
+	return c.leader.Sender.StoreChild(c.o, x.Topic, child, func(place codec.ChildPlace) {
 		rec.Child = place
 		c.Tx.Append(rec)
 		c.Stats.StepsAdded.Add(1)
@@ -317,9 +324,7 @@ func (c *change) childrenAreSmall(x *entry) bool {
 	if x.kind == protocol.StepSend { // such children count as steps
 		siblings = usage.Steps
 	}
-	slot, _ := c.State.Leases.SlotOf(c.job.Sub)
-	queues := c.State.Topics.QueuesOf(c.State.Topics.SlotOf(c.State.Leases.At(slot).Topic))
-	parent, ok := c.EntryOf(queues[c.job.Queue], c.job.Offset)
+	parent, ok := c.ownEntry()
 	return ok && int64(siblings+1)*int64(len(x.Data)+recordBytes) <= int64(parent.Size)
 }
 

@@ -184,6 +184,9 @@ func (p *page) fillRow(row *protocol.StepRow, from *source) error {
 	rec, err := p.read(from.Records)
 	p.addOutput(row, &rec)
 	row.Name, row.Key, row.Ms, row.Value = string(rec.Name), string(rec.Key), uint64(rec.Ms), rec.Value
+	if row.Kind == protocol.StepChild || row.Kind == protocol.StepSend {
+		row.Ms = 0 // it may be codec.ChildSharesKey
+	}
 	if rec.AddedMs != 0 {
 		row.AddedMs = uint64(p.Delay.ShownMs(rec.AddedMs))
 	}

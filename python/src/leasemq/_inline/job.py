@@ -247,6 +247,13 @@ class InlineJob:
             elif "result_base64" in line:
                 self._result_kind, self._result = jobwire.RESULT_STORED, base64.b64decode(line["result_base64"])
 
+    @property
+    def passes_order_key(self) -> bool:
+        """Whether the rules that the worker states let a child in the job's topic inherit the job's order key."""
+        assert self.subscription
+        stated = {name for name, value in self.subscription.rules.items() if value not in ("false", "0", "-1")}
+        return "ordered" not in stated and not stated.isdisjoint(("fair", "max-per-key", "max-key-rate"))
+
     def _max_failures(self) -> int:
         """Returns the limit of a group that the worker has created. It is negative if there is none."""
         assert self.subscription

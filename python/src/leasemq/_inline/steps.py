@@ -33,6 +33,7 @@ class Member(Protocol):
     """What steps need to know of an InlineJob."""
 
     id: str
+    topic: str
     group: str
     message: Message
     state: JobState
@@ -41,6 +42,8 @@ class Member(Protocol):
 
     @property
     def has_ended(self) -> bool: ...
+    @property
+    def passes_order_key(self) -> bool: ...
     def as_child(self) -> Line: ...
     def withdraw(self) -> None: ...
     def resume(self) -> None: ...
@@ -352,8 +355,10 @@ class InlineSteps:
             properties |= {header: own[header] for header in ("traceparent", "tracestate") if header in own}
         lineage = {PARENT: job.id, STEP_KEY: key_of(job.id, own, job.group, name, fields["child_key"])}
         options = {option: fields[option] for option in ("tag", "key", "order_key", "priority") if option in fields}
-        if "order_key" not in options and properties.get("leasemq-priority", "normal") == "normal":
+        if not options.get("order_key") and properties.get("leasemq-priority", "normal") == "normal":
             options.setdefault("priority", job.message.priority)
+        if fields["topic"] == job.topic and job.passes_order_key:
+            options.setdefault("order_key", job.message.order_key)
         body, start_within = base64.b64decode(fields["body_base64"]), fields.get("start_within_ms", 0) / 1000
         message = Message(body, properties=properties, start_within=start_within, **options)
         return self._family.add_child(fields["topic"], message, lineage)
