@@ -25,6 +25,16 @@ SOURCE = """
     def approve(names: list[str]) -> None:
         step.parallel({name: partial(step.wait, name, bool) for name in names})
 
+    @app.task
+    def flaky() -> None:
+        if os.path.exists("slow"):
+            raise leasemq.Retry(after="1h")
+
+    @app.task(steps=True)
+    def fan_out() -> None:
+        calls = {name: partial(step.call, name, flaky.message()) for name in "ab"}
+        step.parallel(calls | {"flaky": partial(step.run, "flaky", lambda: flaky())})
+
     @app.task(steps=True, retries=2)
     def charge() -> None:
         step.run("charge", broken)
@@ -88,6 +98,20 @@ def test_a_job_with_several_waits_outlasts_a_worker_of_the_release(project, send
         sender.signal(job, name, True)
     project.drain()
     assert sender.status(job).state == "done"
+
+
+def test_a_worker_of_the_release_finishes_branches_with_children_and_retries(project, sender, release, tmp_path):
+    project.write(SOURCE)
+    (tmp_path / "slow").touch()
+    job = sender.send("tasks", {}, tag="worker.fan_out")
+    worker = subprocess.Popen(WORKER, cwd=project.directory, env=project.broker.env)
+    project.workers.append(worker)
+    wait_for(lambda: sender.status(job).state == "retrying", "the failed try")
+    worker.terminate()
+    worker.wait(PATIENCE)
+    (tmp_path / "slow").unlink()
+    project.broker.run("retry", "now", "--group", "tasks", "--everything")
+    run_released_worker(project, release, lambda: sender.status(job).state == "done", "the end of the job")
 
 
 def test_branches_wait_and_retry_on_a_broker_of_the_release(release, tmp_path, monkeypatch):

@@ -113,6 +113,18 @@ func (t *Table) Awaits(p codec.JobPlace) Awaits {
 	return Awaits{j.numAwaited > 1, j.retryToken, j.excused}
 }
 
+// AwaitsOverlap reports whether a job awaits a sleep or a signal together with another sleep, signal or gather.
+func (t *Table) AwaitsOverlap(p codec.JobPlace) bool {
+	numWaits, areAllGathers := 0, true
+	for _, s := range t.stepsOf(t.findJob(p)) {
+		if s.isAwaited && canBeAwaited(s.kind) {
+			numWaits++
+			areAllGathers = areAllGathers && s.kind == protocol.StepGather
+		}
+	}
+	return numWaits > 1 && !areAllGathers
+}
+
 // MostFailures returns the highest number of failed tries among the steps that a job awaits.
 func (t *Table) MostFailures(p codec.JobPlace) (most uint8) {
 	for _, s := range t.stepsOf(t.findJob(p)) {

@@ -58,8 +58,8 @@ func (ss *Steps) List(o *request.Request, r *protocol.ListStepsRequest) {
 	case r.WithTries && o.Version < 3:
 		o.Refuse(protocol.Invalid, 0, "the tries of steps need version 3 of the protocol")
 		return
-	case len(r.Receipt) > 0 && !r.WithTries && awaits.IsSeveral: // the worker postpones the job, which it would reject later
-		o.Refused(errAwaitsSeveral)
+	case len(r.Receipt) > 0 && !r.WithTries && awaits.IsSeveral && ss.table.AwaitsOverlap(job):
+		o.Refused(errAwaitsSeveral) // the worker postpones the job, which it would reject later
 		return
 	}
 	usage := ss.table.Usage(job)
