@@ -155,3 +155,8 @@ def test_children_that_end_one_after_another_cost_few_replays(world):
 def test_functions_that_time_out_together_each_use_a_try(world):
     assert world.finish(job := tasks.times_out_in_three_branches.send()) == ["Timeout"] * 3
     assert [events(job.id)[name] for name in "abc"] == [2, 2, 2]
+
+
+@pytest.mark.parametrize("task", ["follows_a_graph", "uses_children_as_completed", "has_a_pool_of_tasks"])
+def test_tasks_that_all_end_are_no_race(world, task):
+    assert world.finish(getattr(tasks, task).send()) == [*"abcd"]

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 
-from steps_app import SHORT, app, blocking, book, fails, note
+from steps_app import SHORT, app, blocking, book, echo, fails, note
 
 from leasemq import current_job, step
 
@@ -278,3 +278,35 @@ def times_out_in_three_branches() -> list[str]:
     except step.Failed as failed:
         return [type(failure).__name__ for failure in failed.failures.values()]
     return []
+
+
+@app.task(steps=True)
+async def follows_a_graph() -> list[str]:
+    async def node(name: str, needs: str) -> str:
+        for need in needs:
+            await nodes[need]
+        await step.asleep(f"sleep {name}", SHORT)
+        return await step.acall(name, echo.message(name))
+
+    graph = {"a": "", "b": "", "c": "a", "d": "bc"}
+    nodes = {name: asyncio.create_task(node(name, needs)) for name, needs in graph.items()}
+    return await asyncio.gather(*nodes.values())
+
+
+@app.task(steps=True)
+async def uses_children_as_completed() -> list[str]:
+    calls = asyncio.as_completed([step.acall(name, echo.message(name)) for name in "abcd"])
+    return sorted([await step.arun(f"use {(name := await call)}", str, name) for call in calls])
+
+
+@app.task(steps=True)
+async def has_a_pool_of_tasks() -> list[str]:
+    names, done = iter("abcd"), []
+
+    async def work() -> None:
+        for name in names:
+            await step.asleep(f"sleep {name}", SHORT)
+            done.append(await step.arun(name, str, name))
+
+    await asyncio.gather(work(), work())
+    return sorted(done)
