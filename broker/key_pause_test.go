@@ -3,7 +3,9 @@ package broker
 import (
 	"slices"
 	"testing"
+	"time"
 
+	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -78,10 +80,107 @@ func TestAChangeOfLimitsMustBeClear(t *testing.T) {
 	c, _ := newRig(t, nil).keyed(protocol.GroupRules{})
 	for text, change := range map[string]protocol.ChangeLimitsRequest{
 		"changes neither":      {},
+		"only a timed pause":   {PauseMs: 1, WholeGroup: true},
 		"does not set":         {SetRate: true, Running: 1},
 		"cannot have a period": {SetRate: true, PeriodMs: minuteMs},
 	} {
 		change.Group, change.Key = "g", "a"
 		c.wantRefusal(protocol.OpChangeLimits, &change, protocol.Invalid, text)
+	}
+}
+
+func TestATimedPauseOutlastsRestartsAndShorterPauses(t *testing.T) {
+	for name, pause := range map[string]protocol.ChangeLimitsRequest{
+		"a key": {Group: "g", Key: "a"}, "a group": {Group: "g", WholeGroup: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, nil)
+			c, s := r.keyed(protocol.GroupRules{SessionTimeoutMs: 300_000})
+			c.sendKeys("a", "a")
+			for _, pause.PauseMs = range []uint64{5000, 20_000, 1000} {
+				c.ok(protocol.OpChangeLimits, 0, &pause, nil)
+			}
+			for range 2 { // from the log, and then from a snapshot
+				r.restart()
+				r.advance(9 * time.Second)
+				c = r.dial()
+				c.wantStarted(s, 0)
+				r.take()
+			}
+			r.advance(2500 * time.Millisecond)
+			c.wantStarted(s, 2)
+			if n := r.e.node.State.Leases.Keys.KeyLimits(); n != 0 {
+				t.Errorf("%d keys still have a limit or a pause", n)
+			}
+			r.restart()
+		})
+	}
+}
+
+func TestATimedPauseLeavesAnOperatorsPauseAndLimit(t *testing.T) {
+	r := newRig(t, nil)
+	c, s := r.keyed(protocol.GroupRules{SessionTimeoutMs: 300_000})
+	c.sendKeys("a", "a", "a")
+	c.changeKey(protocol.ChangeLimitsRequest{SetRunning: true, Running: 2, PauseMs: protocol.PauseForever})
+	c.changeKey(protocol.ChangeLimitsRequest{PauseMs: 1000})
+	r.advance(2 * time.Second)
+	c.wantStarted(s, 0)
+
+	c.changeKey(protocol.ChangeLimitsRequest{PauseMs: protocol.EndPause})
+	c.changeKey(protocol.ChangeLimitsRequest{PauseMs: 1000})
+	c.pause("g", protocol.PauseForever)
+	c.ok(protocol.OpChangeLimits, 0, &protocol.ChangeLimitsRequest{PauseMs: 1000, Group: "g", WholeGroup: true}, nil)
+	r.advance(2 * time.Second)
+	c.wantStarted(s, 0)
+	c.pause("g", protocol.EndPause)
+	c.wantStarted(s, 2)
+}
+
+func TestATimedPauseEndsWithItsGroup(t *testing.T) {
+	r := newRig(t, nil)
+	c := r.dial()
+	c.createGroup("g", protocol.GroupRules{})
+	c.changeKey(protocol.ChangeLimitsRequest{PauseMs: 1000})
+	c.ok(protocol.OpDeleteGroup, 0, &protocol.NameRequest{Name: "g"}, nil)
+	r.advance(2 * time.Second)
+	if r.e.node.State.Leases.Keys.HasTimedPauses() {
+		t.Error("the pause has outlived its group")
+	}
+}
+
+func TestAJobNamesThePauseOfItsKey(t *testing.T) {
+	r := newRig(t, nil)
+	c, s := r.keyed(protocol.GroupRules{})
+	id := c.send("jobs", codec.Message{OrderKey: "a"})[0].MessageID
+	r.commit()
+	for _, x := range []struct {
+		pauseMs uint64
+		text    string
+	}{{30_000, "the order key is paused for another 30s"}, {protocol.PauseForever, "the order key is paused"}} {
+		c.changeKey(protocol.ChangeLimitsRequest{PauseMs: x.pauseMs})
+		c.wantStarted(s, 0)
+		if got := r.dialWithFeatures().inspectJob(id); got.HoldupCause != "key_paused" || got.HoldupText != x.text {
+			t.Errorf("the cause is %q: %q, want %q", got.HoldupCause, got.HoldupText, x.text)
+		}
+	}
+}
+
+func TestAConsumerMayOnlyPauseForATime(t *testing.T) {
+	r := newRig(t, nil)
+	r.keyed(protocol.GroupRules{})
+	r.dialled().addUser("root")
+	r.as("root").addUser("worker", "consume group:g")
+	r.as("root").addUser("guest", "look group:g")
+	worker := r.as("worker")
+	worker.changeKey(protocol.ChangeLimitsRequest{PauseMs: protocol.MaxConsumerPauseMs})
+	ofGroup := &protocol.ChangeLimitsRequest{PauseMs: 1000, Group: "g", WholeGroup: true}
+	worker.ok(protocol.OpChangeLimits, 0, ofGroup, nil)
+	r.as("guest").wantRefusal(protocol.OpChangeLimits, ofGroup, protocol.NotAllowed, "consume")
+	for _, change := range []protocol.ChangeLimitsRequest{
+		{PauseMs: protocol.MaxConsumerPauseMs + 1}, {PauseMs: protocol.PauseForever}, {PauseMs: protocol.EndPause},
+		{PauseMs: 1000, SetRunning: true, Running: 9}, {PauseMs: 1000, SetRate: true},
+	} {
+		change.Group, change.Key = "g", "a"
+		worker.wantRefusal(protocol.OpChangeLimits, &change, protocol.NotAllowed, "manage")
 	}
 }

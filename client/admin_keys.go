@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -97,6 +98,40 @@ func (c *Client) PauseKey(ctx context.Context, group, key string) error {
 	return err
 }
 
+// PauseKeyFor stops the deliveries of one order key for the time d, as after a Retry-After. It never shortens another
+// pause, and does nothing unless d is positive. The right to consume in the group suffices for up to 24 hours.
+//
+// Errors: ErrGroupNotFound; ErrInvalid; ErrUnsupported while a broker or a node of its cluster runs version 0.12.
+func (c *Client) PauseKeyFor(ctx context.Context, group, key string, d time.Duration) error {
+	if d <= 0 {
+		return nil
+	}
+	_, err := c.changeKey(ctx, &protocol.ChangeLimitsRequest{PauseMs: pauseLengthMs(d), Group: group, Key: key})
+	return err
+}
+
+// PauseGroupFor is PauseKeyFor for all messages of a group. A broker of 0.12 needs the right to manage the group.
+//
+// Errors: ErrGroupNotFound.
+func (c *Client) PauseGroupFor(ctx context.Context, group string, d time.Duration) error {
+	if d <= 0 {
+		return nil
+	}
+	r := &protocol.ChangeLimitsRequest{PauseMs: pauseLengthMs(d), Group: group, WholeGroup: true}
+	if err := c.admin(ctx, protocol.OpChangeLimits, r.Validate(), r, nil); !errors.Is(err, ErrUnsupported) {
+		return err
+	}
+	rules, err := c.groupRules(ctx, group)
+	if err != nil || rules.PauseMs >= r.PauseMs { // UPDATE_GROUP would replace the longer pause
+		return err
+	}
+	update := &protocol.GroupRequest{Name: group, Rules: protocol.GroupRules{PauseMs: r.PauseMs}}
+	return c.admin(ctx, protocol.OpUpdateGroup, nil, update, nil)
+}
+
+// pauseLengthMs rounds a positive time up to milliseconds.
+func pauseLengthMs(d time.Duration) uint64 { return uint64((d-1)/time.Millisecond) + 1 }
+
 // ResumeKey ends the pause of an order key, and leaves its limits as they are. It does nothing if the key is not paused.
 //
 // Errors: ErrGroupNotFound; ErrInvalid.
@@ -108,8 +143,12 @@ func (c *Client) ResumeKey(ctx context.Context, group, key string) error {
 // changeKey sends r. A broker of 0.12, or a cluster with such a node, can only replace both limits of a key, and stores
 // a pause as a limit of 0. changeKey then sends the nearest such request, and returns it.
 func (c *Client) changeKey(ctx context.Context, r *protocol.ChangeLimitsRequest) (*protocol.SetKeyLimitRequest, error) {
-	if err := c.admin(ctx, protocol.OpChangeLimits, r.Validate(), r, nil); !errors.Is(err, ErrUnsupported) {
+	err := c.admin(ctx, protocol.OpChangeLimits, r.Validate(), r, nil)
+	if !errors.Is(err, ErrUnsupported) {
 		return nil, err
+	}
+	if r.HasTimedPause() {
+		return nil, fmt.Errorf("a timed pause of a key needs version 0.13 on every node of the broker: %w", err)
 	}
 	rules, err := c.groupRules(ctx, r.Group)
 	if err != nil {
@@ -176,7 +215,9 @@ type Key struct {
 	OwnRunning bool // Limit.Running is the key's own rather than the group's
 	OwnRate    bool // the rate is the key's own
 
-	Paused bool
+	// Paused reports whether the key is paused. PauseLeft is the remaining time, or 0 if the pause has no end.
+	Paused    bool
+	PauseLeft time.Duration
 }
 
 // Keys returns a group's order keys that have their own limits or a pause, and the 100 other keys with the most blocked
@@ -195,6 +236,7 @@ func (c *Client) Keys(ctx context.Context, group string) ([]Key, error) {
 		if i < len(a.Overrides) {
 			own := a.Overrides[i]
 			k.OwnRunning, k.OwnRate, x.MostAtOnce = own.OwnRunning, own.OwnRate, own.MostAtOnce
+			k.Paused, k.PauseLeft = pauseOf(own.PauseMs)
 		}
 		k.Own = k.OwnRunning || k.OwnRate
 		k.Limit = KeyLimit{Running: new(keyLimit(x.MostAtOnce)), PerSecond: keyLimit(x.PerSecond)}

@@ -181,11 +181,24 @@ func (t *Table) takeBlocked(ci uint32, c *cursor, offset uint64) (i uint32) {
 // WaitsForKey reports whether a message is due, but held back by its key. The next messages of an open key count as
 // ready as far as the key has room. In a fair group, all of them do.
 func (t *Table) WaitsForKey(slot uint32, queue uint16, offset uint64) bool {
-	l := t.Keys.BlockedIn(t.cursors.At(t.queues[slot][queue]).keys, offset)
-	if i, e := t.lookup(slot, queue, offset); e != nil && e.state == requeued && e.ready {
-		l = t.keyQueueOf(i)
-	}
+	l := t.keyQueueOfDue(slot, queue, offset)
 	return l != 0 && t.Keys.IsHeldBack(l, offset)
+}
+
+// KeyPauseEndMs returns when the pause of a key ends for which a due message waits, or 0; see keytable.OwnLimit.
+func (t *Table) KeyPauseEndMs(slot uint32, queue uint16, offset uint64) uint64 {
+	if l := t.keyQueueOfDue(slot, queue, offset); l != 0 {
+		return t.Keys.PauseEndMs(t.Keys.KeyOf(l))
+	}
+	return 0
+}
+
+// keyQueueOfDue returns the key queue of a message that is due, or 0 if it has none.
+func (t *Table) keyQueueOfDue(slot uint32, queue uint16, offset uint64) uint32 {
+	if i, e := t.lookup(slot, queue, offset); e != nil && e.state == requeued && e.ready {
+		return t.keyQueueOf(i)
+	}
+	return t.Keys.BlockedIn(t.cursors.At(t.queues[slot][queue]).keys, offset)
 }
 
 // HasKey reports whether a message has an entry whose key the table knows.

@@ -256,6 +256,7 @@ func (m *ChangeLimitsRequest) Append(dst []byte) []byte {
 	dst = appendU64(dst, m.PauseMs)
 	dst = appendShort(dst, m.Group)
 	dst = appendShort(dst, m.Key)
+	dst = appendBool(dst, m.WholeGroup)
 	return dst
 }
 
@@ -270,6 +271,7 @@ func (m *ChangeLimitsRequest) Decode(b []byte) error {
 	m.PauseMs = r.u64("pause ms")
 	r.text("group", MaxWireNameBytes, &m.Group)
 	r.text("key", MaxFieldBytes, &m.Key)
+	m.WholeGroup = r.bool("whole group")
 	return r.done()
 }
 

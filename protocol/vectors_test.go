@@ -782,6 +782,9 @@ func vectors() []vector {
 		request("CHANGE_LIMITS", OpChangeLimits, &ChangeLimitsRequest{
 			SetRate: true, Starts: 600, PeriodMs: 60_000, PauseMs: EndPause, Group: "billing", Key: "customer 7",
 		}),
+		request("CHANGE_LIMITS", OpChangeLimits, &ChangeLimitsRequest{
+			PauseMs: 30_000, Group: "billing", WholeGroup: true,
+		}).of("a timed pause"),
 		answer("CHANGE_LIMITS", OpChangeLimits, nil),
 		request("LIST_KEYS", OpListKeys, &NameRequest{Name: "billing"}),
 		answer("LIST_KEYS", OpListKeys, &ListKeysAnswer{Rows: []KeyRow{

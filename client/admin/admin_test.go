@@ -91,7 +91,6 @@ func TestAPauseAndItsEndAreRulesOfTheGroup(t *testing.T) {
 	})
 	for want, change := range map[uint64]func() error{
 		protocol.PauseForever: func() error { return PauseGroup(t.Context(), c, "g", 0) },
-		1500:                  func() error { return PauseGroup(t.Context(), c, "g", 1500*time.Millisecond) },
 		protocol.EndPause:     func() error { return ResumeGroup(t.Context(), c, "g") },
 	} {
 		if err := change(); err != nil || asked.Name != "g" || asked.Rules != (protocol.GroupRules{PauseMs: want}) {

@@ -38,18 +38,17 @@ func Subscriptions(ctx context.Context, c *client.Client, group string) (topics 
 }
 
 // PauseGroup stops deliveries to a group for the given time, or until ResumeGroup if length is 0. Consumers finish
-// their leased messages, and their pops wait. The pause survives a broker restart, and replaces any earlier pause.
+// their leased messages, and their pops wait. The pause survives a broker restart, and never shortens another pause.
 //
 // Errors: ErrGroupNotFound.
 func PauseGroup(ctx context.Context, c *client.Client, name string, length time.Duration) error {
-	ms := protocol.PauseForever
 	switch {
 	case length < 0 || length%time.Millisecond != 0:
 		return invalid(protocol.OpUpdateGroup, "invalid pause %v: must be whole milliseconds", length)
 	case length > 0:
-		ms = uint64(length.Milliseconds())
+		return c.PauseGroupFor(ctx, name, length)
 	}
-	return setPause(ctx, c, name, ms)
+	return setPause(ctx, c, name, protocol.PauseForever)
 }
 
 // ResumeGroup ends the pause of a group. It does nothing if the group is not paused.

@@ -121,7 +121,8 @@ func (a *app) groupPause() *cobra.Command {
 		Use: "pause NAME", Short: "Pause deliveries to a group", Args: oneName("group"),
 		Long: `Stops delivering messages to a group until 'leasemq group resume', or for the time given by --for.
 Consumers finish their leased jobs and then wait. New messages accumulate in their order. The pause
-survives a restart of the broker.`,
+survives a restart of the broker. A pause with --for never shortens another pause, and the right
+consume suffices for up to 24 hours.`,
 		PreRunE: func(c *cobra.Command, _ []string) error {
 			if c.Flags().Changed("for") && length <= 0 {
 				return usageError{errors.New(
@@ -132,6 +133,12 @@ survives a restart of the broker.`,
 		RunE: a.asks(func(ctx context.Context, c *client.Client, args []string) error {
 			if err := admin.PauseGroup(ctx, c, args[0], length); err != nil {
 				return err
+			}
+			if length > 0 {
+				g, err := plumbing.ShowGroup(ctx, c, args[0])
+				if err == nil && g.Rules.PauseMs > uint64(length.Milliseconds()) {
+					a.note("leasemq: the group keeps its longer pause; to shorten that, resume the group first")
+				}
 			}
 			return a.done("paused", "group", args[0])
 		}),

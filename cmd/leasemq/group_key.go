@@ -25,6 +25,7 @@ func (a *app) groupKey() *cobra.Command {
 	var running int
 	var rate keyRate
 	var pause, resume, clear bool
+	var length time.Duration
 	c := &cobra.Command{
 		Use:   "key GROUP KEY",
 		Short: "Set or clear the limits of one order key, or pause it",
@@ -33,11 +34,13 @@ func (a *app) groupKey() *cobra.Command {
 key's own, or else the group's. A rate without a period keeps the current period.
 
 --pause and --resume keep the key's limits. Setting or clearing a limit also ends a pause; add
---pause to set a limit of a key that must stay paused.
+--pause to set a limit of a key that must stay paused. A pause with --for never shortens another
+pause, and the right consume suffices for up to 24 hours.
 
   leasemq group key billing customer-7 --running 20 --rate 5/s
   leasemq group key billing customer-7 --rate 100/m
   leasemq group key billing customer-7 --pause
+  leasemq group key billing customer-7 --pause --for 30s
   leasemq group key billing customer-7 --resume
   leasemq group key billing customer-7 --clear`,
 		Args: func(c *cobra.Command, args []string) error {
@@ -62,6 +65,12 @@ key's own, or else the group's. A rate without a period keeps the current period
 		default:
 			change.pauseMs = protocol.PauseForever
 		}
+		if flags.Changed("for") {
+			if !pause || length < time.Millisecond || flags.Changed("running") && running == 0 {
+				return usageError{errors.New("--for needs --pause and a positive duration, and no --running 0")}
+			}
+			change.pauseMs = uint64(length.Milliseconds())
+		}
 		if flags.Changed("rate") {
 			change.rate = &rate
 		}
@@ -80,6 +89,7 @@ key's own, or else the group's. A rate without a period keeps the current period
 		"maximum number of leased messages of the key; 0 pauses the key, -1 is no limit")
 	c.Flags().Var(&rate, "rate", "maximum number of deliveries of the key, such as 5/s or 100/m; -1 is no limit")
 	c.Flags().BoolVar(&pause, "pause", false, "deliver no messages of the key until --resume")
+	durationVar(c.Flags(), &length, "for", 0, "with --pause, resume automatically after this time (default: never)")
 	c.Flags().BoolVar(&resume, "resume", false, "end the pause of the key, and keep its limits")
 	c.Flags().BoolVar(&clear, "clear", false, "remove the key's limits and its pause, so that the group's limits apply again")
 	c.MarkFlagsOneRequired("running", "rate", "pause", "resume", "clear")
@@ -110,7 +120,7 @@ func keyLineOf(k client.Key) keyLine {
 	line := keyLine{
 		Key: k.Key, Running: k.Running, Waiting: k.Waiting, Rate: rate.starts, RatePerMs: rate.per.Milliseconds(),
 		Own: k.Own || k.Paused, OwnRunning: k.OwnRunning, OwnRate: k.OwnRate,
-		Pause: pauseOf(k.Paused, 0), MaxRunningUnpaused: *k.Limit.Running,
+		Pause: pauseOf(k.Paused, k.PauseLeft), MaxRunningUnpaused: *k.Limit.Running,
 	}
 	if !k.Paused {
 		line.MaxRunning = *k.Limit.Running
@@ -133,8 +143,11 @@ func (k keyLine) limitOf() string {
 
 // state formats the column STATE.
 func (k keyLine) state() string {
-	if k.Pause == 0 {
+	switch {
+	case k.Pause == 0:
 		return "active"
+	case k.Pause > 0:
+		return "paused until " + k.Pause.until()
 	}
 	return "paused"
 }
@@ -287,6 +300,10 @@ func (a *app) changeKeyLimit(ctx context.Context, c *client.Client, group, key s
 
 	if old.Paused && change.pauseMs == protocol.EndPause && limit != (client.KeyLimit{}) {
 		a.note("leasemq: this ended the pause of the key")
+	}
+	if left := uint64(old.PauseLeft.Milliseconds()); old.Paused && change.pauseMs < protocol.EndPause &&
+		(left == 0 || left > change.pauseMs) {
+		a.note("leasemq: the key keeps its longer pause; to shorten that, resume the key first")
 	}
 	if whole != nil && !whole.Delete {
 		a.noteWholeLimit(whole, old)

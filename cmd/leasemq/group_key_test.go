@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 )
 
 // A group whose messages all have one key works, one message at a time, and group show says why it is slow.
@@ -131,6 +132,26 @@ func TestAKeyFollowsTheGroupsLimitThatItDoesNotName(t *testing.T) {
 		wantAll(t, at(t, b, "", "group", "keys", "g", "-o", "json").stdout,
 			`"max_running":0`, `"max_running_unpaused":4`, `"own_max_running":false`, `"own_max_rate":true`, `"pause_ms":-1`)
 		fails(t, exitUsage, "--running 0 pauses", "group", "key", "g", "a", "--running", "0", "--resume", "--addr", b.Addr)
+	})
+}
+
+func TestATimedPauseFromTheCommandLine(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		at(t, b, "", "group", "create", "g")
+		at(t, b, "x", "send", "--topic", "jobs", "--order-key", "a")
+		began := time.Now()
+		at(t, b, "", "group", "key", "g", "a", "--pause", "--for", "20s")
+		wantAll(t, at(t, b, "", "group", "key", "g", "a", "--pause", "--for", "1s").stderr, "keeps its longer pause")
+		wantAll(t, at(t, b, "", "group", "keys", "g").stdout, "paused until 2")
+		r := at(t, b, "", "pop", "--topic", "jobs", "--group", "g", "--max", "1", "--await", "1m")
+		if waited := time.Since(began); r.stdout != "x\n" || waited < 20*time.Second || waited > 21*time.Second {
+			t.Errorf("the pop got %q after %v", r.stdout, waited)
+		}
+		fails(t, exitUsage, "needs --pause", "group", "key", "g", "a", "--rate", "5", "--for", "1s", "--addr", b.Addr)
+
+		at(t, b, "", "group", "pause", "g")
+		wantAll(t, at(t, b, "", "group", "pause", "g", "--for", "1s").stderr, "keeps its longer pause")
 	})
 }
 

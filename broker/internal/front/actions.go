@@ -174,6 +174,9 @@ func describeAction(x *actionlog.Entry, code protocol.Opcode, asked any) {
 		x.Group, x.Names, x.Details = r.Group, r.Key, keyOptions(r)
 	case *protocol.ChangeLimitsRequest:
 		x.Group, x.Names, x.Details = r.Group, r.Key, limitOptions(r)
+		if r.WholeGroup {
+			x.Action, x.Details = "group pause", "--for "+protocol.TextOfMs(r.PauseMs)
+		}
 	case *protocol.ChangeLeaseRequest:
 		x.Group, x.Topic, x.Names = r.Group, r.Topic, fmt.Sprintf("%d/%d", r.Queue, r.Offset)
 		if r.ExtendMs > 0 {
@@ -279,6 +282,8 @@ func limitOptions(r *protocol.ChangeLimitsRequest) string {
 		list = append(list, "--rate "+protocol.TextOfRate(r.Starts, r.PeriodMs))
 	}
 	switch {
+	case r.HasTimedPause():
+		list = append(list, "--pause --for "+protocol.TextOfMs(r.PauseMs))
 	case r.PauseMs == protocol.PauseForever:
 		list = append(list, "--pause")
 	case r.PauseMs == protocol.EndPause && len(list) == 0: // the other flags imply it

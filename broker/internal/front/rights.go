@@ -208,12 +208,18 @@ func rights() map[protocol.Opcode]func(*leader.Request) request.Right {
 			r := o.Args.(*protocol.ResetGroupRequest)
 			return request.Right{Action: manageOrLook(r.DryRun), Of: group, Name: r.Group}
 		},
+		protocol.OpChangeLimits: func(o *leader.Request) request.Right {
+			r := o.Args.(*protocol.ChangeLimitsRequest)
+			if r.IsOnlyTimedPause() && r.PauseMs <= protocol.MaxConsumerPauseMs {
+				return request.Right{Action: consume, Of: group, Name: r.Group}
+			}
+			return request.Right{Action: manage, Of: group, Name: r.Group}
+		},
 		protocol.OpSetFilter: func(o *leader.Request) request.Right {
 			r := o.Args.(*protocol.SetFilterRequest)
 			return request.Right{Action: manageOrLook(r.DryRun), Of: group, Name: r.Group}
 		},
 		protocol.OpSetKeyLimit:     named(manage, group, func(r *protocol.SetKeyLimitRequest) string { return r.Group }),
-		protocol.OpChangeLimits:    named(manage, group, func(r *protocol.ChangeLimitsRequest) string { return r.Group }),
 		protocol.OpSubscribe:       named(manage, group, func(r *protocol.SubscribeRequest) string { return r.Group }),
 		protocol.OpNoteBroadcast:   named(consume, topic, func(r *protocol.NameRequest) string { return r.Name }),
 		protocol.OpListBlockedKeys: named(look, group, func(r *protocol.ListBlockedKeysRequest) string { return r.Group }),

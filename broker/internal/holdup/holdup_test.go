@@ -97,6 +97,7 @@ func TestAReasonAppliesOnlyToTheJobsThatItStops(t *testing.T) {
 		{"a full session", func(s *Subscription) { s.AddSession(1, Session{Leases: 1, MaxLeases: 1}) }, unread, SessionLeases, leaseRoom},
 		{"a high rate", func(s *Subscription) { s.Rated, s.RateRoom, s.AtRate = true, 1, true }, unread, Rate, leaseRoom},
 		{"a rate and blocked jobs", func(s *Subscription) { s.AtRate = true }, blocked, Keys, leaseRoom},
+		{"a paused key", func(*Subscription) {}, Queue{Leased: 4, Blocked: 1, KeyPaused: true}, KeyPaused | Keys, leaseRoom},
 		{"max in flight", func(s *Subscription) { s.MaxInFlight = 4 }, unread, MaxInFlight, 0},
 		{"a lowered max in flight", func(s *Subscription) { s.MaxInFlight = 2 }, unread, MaxInFlight, 0},
 		{"an assigned group", func(s *Subscription) { s.Assigned, s.Draining, s.UnsettledFree = true, true, 0 }, unread, Drain, leaseRoom},

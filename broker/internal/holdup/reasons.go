@@ -30,6 +30,7 @@ const (
 	MaxInFlight
 	Suspects
 	SessionLeases
+	KeyPaused
 	Keys
 
 	all Set = 1<<iota - 1
@@ -109,6 +110,10 @@ var reasons = [...]Reason{{
 	Set: SessionLeases, Cause: "session_leases", Name: "the limit on a consumer's leases",
 	Sentence: "every consumer has as many leases as the broker allows",
 	Remedy:   "start more consumers, or give the broker a higher --limit session-leases",
+}, {
+	Set: KeyPaused, Cause: "key_paused", Name: "the pause of a key",
+	Sentence: "the order key is paused",
+	Remedy:   "see leasemq group keys " + group,
 }, {
 	Set: Keys, Cause: "keys", Name: "key limits",
 	Sentence: "jobs are blocked by the order or the limit of their keys",

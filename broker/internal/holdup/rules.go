@@ -104,6 +104,8 @@ type Queue struct {
 	Ready, Blocked int
 	New            int // those of both that were never delivered
 	Unread         int // those of the new ones that the cursor has not reached
+
+	KeyPaused bool // the key of a single blocked job is paused
 }
 
 // Reasons returns why the ready and blocked jobs of a queue do not start. It is empty if there are none.
@@ -115,7 +117,7 @@ func (s *Subscription) Reasons(q Queue) Set {
 	if s.Assigned {
 		return why
 	}
-	why |= when(q.New > 0 && s.ShortOfMemory, Memory) | when(q.Blocked > 0, Keys)
+	why |= when(q.New > 0 && s.ShortOfMemory, Memory) | when(q.KeyPaused, KeyPaused) | when(q.Blocked > 0, Keys)
 	if q.Ready == 0 {
 		return why
 	}

@@ -42,8 +42,14 @@ func (ad *admin) changeLimits(o *request.Request, r *protocol.ChangeLimitsReques
 	if !ok {
 		return
 	}
+	if r.WholeGroup {
+		if rules := (protocol.GroupRules{PauseMs: r.PauseMs}); r.PauseMs > ad.PauseLeft(&g.Rules.GroupRules) {
+			ad.updateGroup(o, &protocol.GroupRequest{Name: r.Group, Rules: rules})
+		}
+		return
+	}
 	if ad.Journal.Format() < codec.KeyOverridesFormat {
-		o.Refuse(protocol.Unsupported, 0, "the limits and the pause of a key can change separately only "+
+		o.Refuse(protocol.Unsupported, 0, "a key can have a timed pause, or a pause beside its limits, only "+
 			"when all nodes of the cluster run version 0.13 or later: upgrade them")
 		return
 	}
@@ -56,10 +62,13 @@ func (ad *admin) changeLimits(o *request.Request, r *protocol.ChangeLimitsReques
 		own.Starts, own.PeriodMs = r.Starts, r.PeriodMs
 	}
 	switch r.PauseMs {
+	case 0:
 	case protocol.EndPause:
 		own.PauseEndMs = 0
 	case protocol.PauseForever:
 		own.PauseEndMs = protocol.PauseForever
+	default:
+		own.PauseEndMs = max(own.PauseEndMs, uint64(ad.DelayNowMs())+min(r.PauseMs, maxPauseMs))
 	}
 	if own != old {
 		o.Refused(ad.writeKeyLimit(&g, r.Key, new(own.Record(g.ID))))
@@ -88,4 +97,22 @@ func (ad *admin) writeKeyLimit(g *heartbeat.Group, key string, rec codec.StateRe
 		ad.keys.LearnKeys(g.ID)
 	}
 	return nil
+}
+
+// keyPausesPerTick is how many timed pauses of keys one tick ends.
+const keyPausesPerTick = 512
+
+// endKeyPauses resumes the keys whose timed pause has ended. That takes a record, so that all nodes drop the state of a
+// key at the same place in the log.
+func (tk *ticker) endKeyPauses() {
+	keys := tk.State.Leases.Keys
+	if !keys.HasTimedPauses() {
+		return
+	}
+	for _, rec := range keys.EndedPauses(uint64(tk.DelayNowMs()), keyPausesPerTick) {
+		need := journal.Need{Bytes: node.SmallRecordBytes + len(rec.Key), Disk: journal.ForDrops, Extra: true}
+		if !tk.TryWrite(need, func(tx *journal.Tx) { tx.Append(&rec) }) {
+			return
+		}
+	}
 }

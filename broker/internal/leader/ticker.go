@@ -215,6 +215,7 @@ func (tk *ticker) runTimers(nowMs int64, first bool) (more bool) {
 	more = tk.steps.Sweep(nowMs) || more
 	tk.sessions.flushEndLog(false)
 	tk.subs.endPauses()
+	tk.endKeyPauses()
 	tk.subs.endDrain(nowMs)
 	tk.recordClock()
 	tk.Tx.PromiseNewest()

@@ -147,6 +147,14 @@ func (rd *Reader) PauseLeft(rules *protocol.GroupRules) uint64 {
 	return uint64(max(int64(rules.PauseMs)-rd.DelayNowMs(), 0))
 }
 
+// KeyPauseLeft is PauseLeft for a key whose pause ends at endMs. It is at least 1 until a record has ended the pause.
+func (rd *Reader) KeyPauseLeft(endMs uint64) uint64 {
+	if endMs == 0 || endMs == protocol.PauseForever {
+		return endMs
+	}
+	return uint64(max(int64(endMs)-rd.DelayNowMs(), 1))
+}
+
 // Session returns a live session, or the status and error body that explain why it is not live.
 func (rd *Reader) Session(id uint64) (heartbeat.Session, protocol.Status, protocol.ErrorBody) {
 	s, ok := rd.State.Sessions.Session(id)

@@ -156,7 +156,7 @@ func (qs *Queries) keysOf(group uint32, names map[uint64]string, user *access.Us
 func (qs *Queries) overrideOf(group uint32, hash uint64, key string) protocol.KeyOverride {
 	own := qs.State.Leases.Keys.OwnLimitOf(group, key)
 	return protocol.KeyOverride{
-		OwnRunning: own.Running != 0, OwnRate: own.Starts != 0, PauseMs: own.PauseEndMs,
+		OwnRunning: own.Running != 0, OwnRate: own.Starts != 0, PauseMs: qs.KeyPauseLeft(own.PauseEndMs),
 		MostAtOnce: qs.State.Leases.Keys.RunningAfterPause(group, hash),
 	}
 }

@@ -210,7 +210,7 @@ func (e *exporter) warnOfKeyLimits(ctx context.Context, group string) error {
 	if err != nil && !errors.Is(err, client.ErrGroupNotFound) {
 		return fmt.Errorf("reading the keys of group %s: %w", group, err)
 	}
-	if slices.ContainsFunc(keys, func(k client.Key) bool { return k.Own || k.Paused }) {
+	if slices.ContainsFunc(keys, func(k client.Key) bool { return k.Own || k.Paused && k.PauseLeft == 0 }) {
 		e.warn(2, "the limits that 'leasemq group key' has set in group %s are left out; "+
 			"'leasemq group keys %[1]s' lists them", group)
 	}

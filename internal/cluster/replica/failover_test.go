@@ -125,6 +125,26 @@ func TestUniqueKeysSurviveAFailOver(t *testing.T) {
 	})
 }
 
+func TestATimedPauseOfAKeySurvivesAFailOver(t *testing.T) {
+	tell(t, nil, func(t *testing.T, s *story) {
+		const length = time.Minute
+		end := time.Now().Add(length)
+		must(t, s.PauseKeyFor(s.ctx, "g", "tenant", length))
+		_, err := s.producer.Send(s.ctx, &client.Message{Topic: topic, OrderKey: "tenant"})
+		must(t, err)
+		session := s.register(s.Client)
+		s.failOvers(func() {
+			if len(s.pop(session)) > 0 {
+				t.Fatalf("the job has started %v before the end of the pause", time.Until(end))
+			}
+		})
+		time.Sleep(time.Until(end) + time.Second)
+		if len(s.pop(session)) != 1 {
+			t.Error("the job does not start after the pause")
+		}
+	})
+}
+
 func TestKeyLimitsSurviveAFailOver(t *testing.T) {
 	tell(t, nil, func(t *testing.T, s *story) {
 		must(t, s.UpdateGroupWith(s.ctx, "g", client.GroupOptions{MaxPerKey: 1}))

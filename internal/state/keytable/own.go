@@ -79,10 +79,15 @@ func (t *Table) setOwnLimit(group uint32, own OwnLimit, stampMs int64) {
 	if old, known := g.own[hash]; known {
 		t.countOwnLimit(g, old, -1)
 		delete(g.own, hash)
+		delete(t.timedPauses, groupKey{group, hash})
 	}
 	if !own.IsZero() {
 		t.countOwnLimit(g, own, 1)
 		g.own[hash] = own
+	}
+	if own.IsPaused() && own.PauseEndMs != protocol.PauseForever {
+		t.timedPauses[groupKey{group, hash}] = own.PauseEndMs
+		t.scanPausesAtMs = min(t.scanPausesAtMs, own.PauseEndMs)
 	}
 	t.dropKeyedGroupIfUnused(group)
 	if k := t.keys.Find(group, hash); k != 0 {
@@ -99,6 +104,42 @@ func (t *Table) countOwnLimit(g *keyedGroup, own OwnLimit, delta int) {
 	if own.hasRate() {
 		g.numOwnRates += delta
 	}
+}
+
+// pauseScanEveryMs is the shortest time between two scans of all timed pauses, unless a new one ends earlier.
+const pauseScanEveryMs = 20
+
+// EndedPauses returns the records that resume up to limit keys whose timed pause has ended at nowMs on the delay clock.
+// If the caller does not apply a record, a later call returns it again.
+func (t *Table) EndedPauses(nowMs uint64, limit int) (list []codec.KeyOverride) {
+	if nowMs < t.scanPausesAtMs {
+		return nil
+	}
+	firstEndMs := protocol.PauseForever
+	for key, endMs := range t.timedPauses {
+		firstEndMs = min(firstEndMs, endMs)
+		if endMs <= nowMs && len(list) < limit {
+			own := t.keyedGroups[key.group].own[key.hash]
+			own.PauseEndMs = 0
+			list = append(list, own.Record(key.group))
+		}
+	}
+	t.scanPausesAtMs = max(firstEndMs, nowMs+pauseScanEveryMs)
+	slices.SortFunc(list, func(a, b codec.KeyOverride) int { // so that runs with the same seed are identical
+		return cmp.Or(cmp.Compare(a.Group, b.Group), slices.Compare(a.Key, b.Key))
+	})
+	return list
+}
+
+// HasTimedPauses reports whether any key has a pause with an end.
+func (t *Table) HasTimedPauses() bool { return len(t.timedPauses) > 0 }
+
+// PauseEndMs returns OwnLimit.PauseEndMs of the key with a hash.
+func (t *Table) PauseEndMs(group uint32, hash uint64) uint64 {
+	if g := t.keyedGroups[group]; g != nil {
+		return g.own[hash].PauseEndMs
+	}
+	return 0
 }
 
 // OwnLimitOf returns the limits and the pause of a key. Its numbers are 0 if the key has neither.

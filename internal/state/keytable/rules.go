@@ -131,7 +131,8 @@ func (t *Table) DropRules(group uint32) {
 	if g := t.keyedGroups[group]; g != nil {
 		t.changeRate(group, g.Rate, Rate{})
 		t.keyLimits -= len(g.own)
-		for _, own := range g.own {
+		for hash, own := range g.own {
+			delete(t.timedPauses, groupKey{group, hash})
 			t.keyLimitBytes -= int64(len(own.Key))
 		}
 		delete(t.keyedGroups, group)

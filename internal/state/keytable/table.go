@@ -77,6 +77,8 @@ type Table struct {
 	lapsedKeys       []idleKey           // oldest first
 	keyWheel         *timingwheel.Wheel  // fires when the rate of a key allows its next start
 	recheckKeysBelow uint32              // Advance must still refresh the keys below this index
+	timedPauses      map[groupKey]uint64 // OwnLimit.PauseEndMs of the keys whose pause has an end
+	scanPausesAtMs   uint64              // EndedPauses has no work before this time
 	loadedLeasesMs   map[uint32]int64    // by key: see NoteLoadedLease
 	rankHeads        map[uint32][]uint32 // by cursor: the first open keyQueue of each rank above 0 (fair.go)
 	yielding         yieldingMessages
@@ -97,6 +99,7 @@ func New(owner Owner, links Links) *Table {
 		index:       radix.New(),
 		farLinks:    map[messagePlace]uint64{},
 		numIdleKeys: map[uint32]int{},
+		timedPauses: map[groupKey]uint64{},
 		keyWheel:    timingwheel.New(0),
 		rankHeads:   map[uint32][]uint32{},
 	}

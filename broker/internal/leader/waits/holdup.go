@@ -65,7 +65,19 @@ func (ws *Waits) explainDue(w *wait, d *draft, sub *lease.Sub, nowMs int64) {
 	}
 	if r := why.First(); r != nil && w.reasons && !numberedReasons.Has(r.Set) {
 		d.HoldupCause, d.HoldupText = r.Cause, r.Sentence
+		if r.Set == holdup.KeyPaused {
+			d.HoldupText += ws.keyPauseText(w, sub)
+		}
 	}
+}
+
+// keyPauseText says how long the key of a job stays paused, in whole seconds. It is empty if the pause has no end.
+func (ws *Waits) keyPauseText(w *wait, sub *lease.Sub) string {
+	leftMs := ws.KeyPauseLeft(ws.State.Leases.KeyPauseEndMs(sub.Slot, w.found.Queue, w.found.Offset))
+	if leftMs == protocol.PauseForever {
+		return ""
+	}
+	return " for another " + protocol.TextOfMs((leftMs+999)/1000*1000)
 }
 
 // queueFactsOfJob returns the facts of the job's queue, with that job as its only due one.
@@ -74,7 +86,7 @@ func (ws *Waits) queueFactsOfJob(w *wait, d *draft, sub *lease.Sub, limits *hold
 	all := node.QueueFacts(&pos, pos.Next+uint64(pos.Ahead), 0)
 	q := holdup.Queue{Leased: all.Leased, Unsettled: all.Unsettled}
 	if d.State == protocol.JobBlocked {
-		q.Blocked = 1
+		q.Blocked, q.KeyPaused = 1, ws.State.Leases.KeyPauseEndMs(sub.Slot, w.found.Queue, w.found.Offset) != 0
 		return q
 	}
 	q.Ready = 1
