@@ -53,6 +53,9 @@ type GroupOptions struct {
 
 	// MaxInFlight is the maximum number of the group's leases per queue. Default and maximum: 10,000.
 	MaxInFlight int
+	// MaxRunning is the maximum number of leased messages of the whole group, across all its consumers and topics. Such
+	// a group does not prefetch. A negative value removes the limit. Default: no limit.
+	MaxRunning int
 	// Hold is how long the group's unfinished messages are protected from retention after its last session has ended. A
 	// negative value means forever, which is the default.
 	Hold time.Duration

@@ -40,6 +40,7 @@ type GroupRules struct {
 	DeadForMs, KeepResultsMs                   uint64 // math.MaxUint64 means forever
 
 	MaxInFlight uint32
+	MaxRunning  uint32 // 0 means no limit
 	HoldMs      uint64 // math.MaxUint64 means forever
 	From        uint64 // in Unix milliseconds; 0 means the earliest message
 

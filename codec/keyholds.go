@@ -60,6 +60,10 @@ func (r *KeyHolds) Decode(b []byte) error {
 	return f.end()
 }
 
+// MaxRunningFormat is the first format in which a group can limit all of its running jobs. The holds of such a group
+// have the key 0 if their message counts against no key.
+const MaxRunningFormat = 16
+
 // LeaseKey is a message of a subscription and the hash of its order key.
 type LeaseKey struct {
 	Sub    uint32

@@ -94,8 +94,8 @@ func (t *Table) Retry(r *codec.Retry, stampMs int64) {
 // Discard applies a DISCARD record, which cancels messages or drops dead letters. Each message gets a tombstone, so
 // that a later ack is not answered with OK.
 //
-// A cancelled message that is leased and has a key stays leased until its holder acks or releases it, or the lease ends
-// otherwise. Its handler may still be running, so it must keep counting against its key.
+// A cancelled message that is leased and counts against a key, or against its group's limit on running messages, stays
+// leased until its holder acks or releases it, or the lease ends otherwise. Its handler may still be running.
 func (t *Table) Discard(r *codec.Discard, stampMs int64) {
 	slot, ok := t.byID[r.Sub]
 	for k := range r.Messages {
@@ -104,7 +104,7 @@ func (t *Table) Discard(r *codec.Discard, stampMs int64) {
 		switch {
 		case i != 0 && t.entries.At(i).state == finished:
 			i = 0
-		case i != 0 && t.entries.At(i).state == leased && r.Cause == codec.DiscardCancelled && t.keyQueueOf(i) != 0:
+		case i != 0 && t.entries.At(i).state == leased && r.Cause == codec.DiscardCancelled && t.countsAsRunning(i):
 			t.entries.Mut(i).ending = endedCancelled
 			t.noteChanged(c, m.Offset, true)
 			continue

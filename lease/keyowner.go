@@ -9,6 +9,13 @@ func (o keyOwner) NowMs() int64               { return o.t.wheel.Now() }
 func (o keyOwner) Subs(group uint32) []uint32 { return o.t.ofGroup[group] }
 func (o keyOwner) Violation(what string)      { o.t.violate("%s", what) }
 
+func (o keyOwner) Leased(group uint32) (n int) {
+	for _, slot := range o.t.ofGroup[group] {
+		n += int(o.t.subs.At(slot).leased)
+	}
+	return n
+}
+
 func (o keyOwner) LevelQueues(topic uint32) uint16 {
 	if o.t.LevelQueues == nil {
 		return 0

@@ -224,7 +224,8 @@ func (t *Table) keyAllowsReclaim(slot uint32, queue uint16, e *entry) bool {
 }
 
 // KeyHoldFor returns the hold that would keep the key of a lease busy until the lease ends. The caller fills in the
-// session. ok is false if the message is not leased or counts against no key.
+// session. ok is false if the message is not leased, or counts neither against a key nor against a limit on the running
+// messages of its group. The key is 0 if only the latter applies.
 func (t *Table) KeyHoldFor(slot uint32, queue uint16, offset uint64) (h codec.KeyHold, ok bool) {
 	i, e := t.lookup(slot, queue, offset)
 	if e == nil || e.state != leased {
@@ -233,13 +234,21 @@ func (t *Table) KeyHoldFor(slot uint32, queue uint16, offset uint64) (h codec.Ke
 	return t.keyHoldFor(i)
 }
 
+// countsAsRunning reports whether the leased entry i counts against a key, or against its group's limit on running
+// messages.
+func (t *Table) countsAsRunning(i uint32) bool {
+	_, ok := t.keyHoldFor(i)
+	return ok
+}
+
 func (t *Table) keyHoldFor(i uint32) (h codec.KeyHold, ok bool) {
-	l := t.keyQueueOf(i)
-	if l == 0 {
+	e := t.entries.At(i)
+	group, hash := t.subs.At(t.cursors.At(e.cursor).sub).group, uint64(0)
+	if l := t.keyQueueOf(i); l != 0 {
+		_, hash = t.Keys.KeyOf(l)
+	} else if !t.Keys.LimitsRunning(group) {
 		return h, false
 	}
-	e := t.entries.At(i)
-	group, hash := t.Keys.KeyOf(l)
 	return codec.KeyHold{
 		Token: e.token, Queue: t.cursors.At(e.cursor).queue, Offset: e.offset,
 		Group: group, Key: hash, UntilMs: e.atMs,

@@ -156,8 +156,8 @@ type Table struct {
 	// OnReady, if not nil, is called with a subscription's slot and a queue when a requeued or blocked message of that
 	// queue may have become deliverable.
 	OnReady func(sub uint32, queue uint16)
-	// OnStartRoom, if not nil, is called with the slot of each subscription of a group when the group's rate allows
-	// another message to start.
+	// OnStartRoom, if not nil, is called with the slot of each subscription of a group when the group's rate, or its
+	// limit on running messages, allows another message to start.
 	OnStartRoom func(sub uint32)
 	// OnLeaseDropped, if not nil, is called when retention removes a leased message that counts against a key. It
 	// receives the holder's session slot and the result of KeyHoldFor.

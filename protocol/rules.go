@@ -116,6 +116,10 @@ func (r GroupRules) Validate() error {
 		return invalid(0, "an assigned group cannot have a max rate, because its consumers read their queues at their "+
 			"own pace; --max-rate -1 removes the rate")
 	}
+	if x := r.normalized(); x.Assigned && x.MaxRunning != 0 {
+		return invalid(0, "an assigned group cannot limit its running jobs, because it has no leases and runs one job "+
+			"per queue; --max-running -1 removes the limit")
+	}
 	if x := r.normalized(); x.Fair && x.Ordered {
 		return invalid(0, "a group cannot be both fair and ordered, because an ordered group already runs one job per "+
 			"key and skips busy keys; --fair=false or --ordered=false removes a rule")

@@ -18,7 +18,7 @@ func (r GroupRules) Known(version uint8, features uint64) GroupRules {
 		r.KeyRatePerMs = 0
 	}
 	if version < 3 {
-		r.KeepResultsMs = 0
+		r.KeepResultsMs, r.MaxRunning = 0, 0
 	}
 	if features&FeatureRuleList == 0 {
 		clearRules(&r, laterRules())

@@ -43,7 +43,11 @@ type GroupRules struct {
 	Unfair           bool   // clears Fair in UPDATE_GROUP; never stored
 	KeyRatePerMs     uint32 // the period of MaxKeyRate; needs version 2 of the protocol
 	KeepResultsMs    uint64 // how long results are kept, or HoldForever; needs version 3 of the protocol
+	MaxRunning       uint32 // leased messages of the whole group; 0 is no limit; needs version 3 of the protocol
 }
+
+// UnlimitedRunning in MaxRunning removes the limit in UPDATE_GROUP, where 0 keeps the current value. It is never stored.
+const UnlimitedRunning uint32 = 1<<32 - 1
 
 // UnlimitedRate in MaxRate removes the limit in UPDATE_GROUP, where 0 keeps the current value. It is never stored.
 const UnlimitedRate uint32 = 1<<32 - 1
@@ -302,6 +306,12 @@ var Rules = []Rule{
 		Number: 33, Name: "keep results", Flag: "keep-results", Default: DefaultKeepResultsMs, Least: 1000, Most: HoldForever, Unlimited: HoldForever,
 		Meaning:   "how long the result of a job is kept, counted while the broker runs; a shorter time also applies to stored results",
 		ruleField: numberField(func(r *GroupRules) *uint64 { return &r.KeepResultsMs }),
+	},
+	{
+		Number: 34, Name: "max running", Flag: "max-running", Unit: Count, Least: 1, Most: uint64(UnlimitedRunning),
+		Unlimited: uint64(UnlimitedRunning), Zero: uint64(UnlimitedRunning),
+		Meaning:   "maximum number of leased jobs of the whole group, across all its topics and consumers",
+		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.MaxRunning }),
 	},
 }
 

@@ -185,6 +185,9 @@ func (f *ruleFlag) number(s string) (typed string, n uint64, err error) {
 		case err == nil && n == 0 && f.rule.Flag == "max-rate":
 			return "", 0, errors.New("a rate of 0 would start no jobs: -1 removes the limit, and leasemq group pause " +
 				"stops delivery")
+		case err == nil && n == 0 && f.rule.Flag == "max-running":
+			return "", 0, errors.New("a limit of 0 would start no jobs: -1 removes the limit, and leasemq group " +
+				"pause stops delivery")
 		case err == nil && (n < 0 || uint64(n) >= most):
 			return "", 0, fmt.Errorf("1 to %d, or -1 for any number, are needed", most-1)
 		}

@@ -471,7 +471,7 @@ func (st *State) setKeyRules(group uint32, stampMs int64) {
 		ofKeys.Rate.PeriodMs = g.Rules.KeyRatePerMs
 	}
 	st.Leases.SetKeyRules(group, keytable.Rules{
-		Rate: rate, Fair: g.Rules.Fair,
+		Rate: rate, MaxRunning: g.Rules.MaxRunning, Fair: g.Rules.Fair,
 		Ordered: g.Rules.Ordered, HoldDead: g.Rules.OnDead == protocol.OnDeadHold,
 		PerKey: ofKeys,
 	}, stampMs)

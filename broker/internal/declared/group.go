@@ -121,7 +121,8 @@ func (g *Group) implyBase(s *setting) {
 func (g *Group) Entries(format uint32) (entries []codec.SourceEntry) {
 	for number, o := range g.origins {
 		s := settingNumbered[number]
-		if s == nil || s.Flag == "keep-results" && format < codec.KeepResultsFormat {
+		if s == nil || s.Flag == "keep-results" && format < codec.KeepResultsFormat ||
+			s.Flag == "max-running" && format < codec.MaxRunningFormat {
 			continue
 		}
 		add := func(kind uint8, values ...uint64) {

@@ -46,6 +46,7 @@ var settings = []setting{
 	{Rule: rule("fair"), off: ruleNamed("unfair"), safer: higher, isLimit: true},
 	{Rule: rule("on-dead"), safer: higher, isLimit: true, isOrder: true},
 	{Rule: rule("max-in-flight"), safer: lowerOrSome, isLimit: true},
+	{Rule: rule("max-running"), safer: lowerOrSome, isLimit: true},
 	{Rule: rule("max-per-key"), safer: lowerOrSome, isLimit: true},
 	{Rule: rule("max-key-rate"), period: rule("key-rate-per"), safer: slower, isLimit: true},
 	{Rule: rule("max-rate"), period: rule("rate-per"), safer: slower, isLimit: true},

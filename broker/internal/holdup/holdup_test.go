@@ -36,6 +36,8 @@ func TestAPopGetsWhatItsGroupAndItsSessionAllow(t *testing.T) {
 		{"a pause and a drain", Group{Paused: true, Draining: true}, idle, 0, Paused | Drain},
 		{"a rate with room", Group{Rated: true, RateRoom: 3}, idle, 3, 0},
 		{"a rate without room", Group{Rated: true}, idle, 0, Rate},
+		{"a group below max-running", Group{LimitsRunning: true, RunningRoom: 2, Rated: true, RateRoom: 3}, idle, 2, 0},
+		{"a group at max-running", Group{LimitsRunning: true}, idle, 0, MaxRunning},
 		{"a nearly full session", Group{}, Session{Leases: 98, MaxLeases: 100}, 2, 0},
 		{"a full session", Group{}, Session{Leases: 100, MaxLeases: 100}, 0, SessionLeases},
 		{"a session above a lowered limit", Group{}, Session{Leases: 101, MaxLeases: 100}, 0, SessionLeases},

@@ -27,6 +27,7 @@ const (
 	Unsettled
 	BlockedLimit
 	Rate
+	MaxRunning
 	MaxInFlight
 	Suspects
 	SessionLeases
@@ -51,8 +52,8 @@ type Reason struct {
 type demandRule uint8
 
 const (
-	// countAll is for reasons that end soon or by more workers, and for those of rates and keys, whose starts the demand
-	// counts one by one. A drain must not scale the workers to zero.
+	// countAll is for reasons that end soon or by more workers, and for those of rates, keys and max-running, whose
+	// starts the demand counts one by one. A drain must not scale the workers to zero.
 	countAll demandRule = iota
 	countNone
 	countRedeliveries
@@ -97,6 +98,10 @@ var reasons = [...]Reason{{
 }, {
 	Set: Rate, Cause: "rate", Name: "its rate",
 	Sentence: "the group " + group + " starts jobs only as fast as --max-rate allows",
+	Remedy:   "more workers do not help",
+}, {
+	Set: MaxRunning, Cause: "max_running", Name: "max running",
+	Sentence: "the group " + group + " runs as many jobs as --max-running allows",
 	Remedy:   "more workers do not help",
 }, {
 	Set: MaxInFlight, Cause: "max_in_flight", Name: "max in flight", demand: countNone,

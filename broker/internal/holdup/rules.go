@@ -8,7 +8,13 @@ type Group struct {
 	Draining bool // the broker is about to be stopped
 	Rated    bool // the group has a rate
 	RateRoom int  // the starts that this rate allows now
+
+	LimitsRunning bool // the group has the rule max-running
+	RunningRoom   int  // how many more jobs that rule allows to run
 }
+
+// HasSharedLimit reports whether the topics of the group compete for a rate or for the places of max-running.
+func (g Group) HasSharedLimit() bool { return g.Rated || g.LimitsRunning }
 
 // Session has the facts that can stop the pops of one session.
 type Session struct {
@@ -29,11 +35,16 @@ func OfPop(g Group, s Session, wanted int) (jobs int, why Set) {
 	if g.Rated {
 		wanted = min(wanted, g.RateRoom)
 	}
+	if g.LimitsRunning {
+		wanted = min(wanted, g.RunningRoom)
+	}
 	return min(wanted, s.MaxLeases-s.Leases), 0
 }
 
 // Reasons returns the reasons why no POP of the group gets a job.
-func (g Group) Reasons() Set { return OfPull(g) | when(g.Rated && g.RateRoom == 0, Rate) }
+func (g Group) Reasons() Set {
+	return OfPull(g) | when(g.Rated && g.RateRoom == 0, Rate) | when(g.LimitsRunning && g.RunningRoom == 0, MaxRunning)
+}
 
 // Reasons returns the reasons why the session gets no job.
 func (s Session) Reasons() Set {

@@ -109,6 +109,7 @@ func (dc *declarations) applyRules(o *request.Request, id uint32, workers declar
 		for i := range workers.Running {
 			w := &workers.Running[i]
 			w.Stated.KeepResultsMs, w.Profile.KeepResultsMs = 0, 0
+			w.Stated.MaxRunning, w.Profile.MaxRunning = 0, 0
 		}
 	}
 	before := dc.rulesOf(id)
@@ -130,6 +131,9 @@ func (dc *declarations) applyRules(o *request.Request, id uint32, workers declar
 
 // checkLimits refuses a starting worker that newly states a stricter limit or order, if that cannot be applied.
 func (dc *declarations) checkLimits(o *request.Request, g *heartbeat.Group, code *declared.Code) error {
+	if err := dc.admin.checkMaxRunning(code.Stated.MaxRunning); err != nil {
+		return err
+	}
 	rules, name := dc.rulesOf(g.ID), dc.State.Sessions.GroupName(g.ID)
 	right := request.Right{Action: protocol.MayManage, Of: protocol.NamesOfGroups, Name: name}
 	unseen := declared.Seen(dc.State.Sessions.Stated(g.ID)).OtherLimits(&code.Stated)
@@ -148,7 +152,7 @@ func (dc *declarations) checkLimits(o *request.Request, g *heartbeat.Group, code
 func (dc *declarations) stateRules(o *request.Request, r *protocol.GroupRequest) {
 	o.Action = nil // applyRules logs a change
 	g, ok := dc.Group(o, r.Name)
-	if !ok {
+	if !ok || o.Refused(dc.admin.checkMaxRunning(r.Rules.MaxRunning)) {
 		return
 	}
 	code := declared.Code{Stated: r.Rules, Needs: protocol.GroupRules{MaxTotalMs: r.Rules.MaxTotalMs}}

@@ -91,12 +91,12 @@ func (pl *planner) wantsSuspect(w *Pop) func(q uint16, offset uint64) bool {
 }
 
 // serve is planAndGrant among the ready jobs and those that are set aside for the tags of w.
-func (pl *planner) serve(w *Pop, most int, rated bool, nowMs int64) (outcome waitlist.Outcome) {
+func (pl *planner) serve(w *Pop, most int, limited bool, nowMs int64) (outcome waitlist.Outcome) {
 	table := pl.State.Leases
 	if table.HasAside(w.sub) {
-		outcome = pl.planWithAside(w, most, rated, nowMs)
+		outcome = pl.planWithAside(w, most, limited, nowMs)
 	} else {
-		outcome = pl.planAndGrant(w, most, rated, nowMs)
+		outcome = pl.planAndGrant(w, most, limited, nowMs)
 	}
 	if outcome == waitlist.Nothing && w.isSelective && (table.HasAside(w.sub) || table.HasSuspects(w.sub)) {
 		return waitlist.Passed
@@ -104,14 +104,14 @@ func (pl *planner) serve(w *Pop, most int, rated bool, nowMs int64) (outcome wai
 	return outcome
 }
 
-func (pl *planner) planWithAside(w *Pop, most int, rated bool, nowMs int64) (outcome waitlist.Outcome) {
+func (pl *planner) planWithAside(w *Pop, most int, limited bool, nowMs int64) (outcome waitlist.Outcome) {
 	offer := lease.Offer{
 		Most: most, NowMs: nowMs,
 		Wants:   func(hash uint64) bool { return pl.wantsTag(w, hash) },
 		OnQueue: func(q uint16) { pl.subs.markOffered(w.sub, q) },
 		OnBusy:  func() { pl.bySub[w.sub].asideAwaitsKey = true },
 	}
-	pl.State.Leases.OfferAside(w.sub, offer, func() { outcome = pl.planAndGrant(w, most, rated, nowMs) })
+	pl.State.Leases.OfferAside(w.sub, offer, func() { outcome = pl.planAndGrant(w, most, limited, nowMs) })
 	return outcome
 }
 

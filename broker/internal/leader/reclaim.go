@@ -15,8 +15,9 @@ import (
 // message that has not been granted since is granted again, directly after the new session starts, so that no other pop
 // can intervene.
 //
-// A reclaimed lease is a new grant with a new token and the next attempt number, but it counts against no limit of the
-// group. A message that its holder released is not reclaimed. docs/decisions/004 gives the reasons.
+// A reclaimed lease is a new grant with a new token and the next attempt number, but of the group's limits, only those
+// on running jobs (by key, and max-running) can refuse it. A message that its holder released is not reclaimed.
+// docs/decisions/004 gives the reasons.
 
 // reclaim grants s the messages that the receipts of o name, and stores a result for each. Consecutive receipts of one
 // subscription share a GRANT record. If s already holds a message, because the receipt or the whole REGISTER is

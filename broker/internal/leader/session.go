@@ -209,8 +209,8 @@ func (ss *sessions) keyUseOf(group uint32, features uint64) protocol.KeyUse {
 		return protocol.KeysUnused
 	case features&protocol.FeatureUnratedKeys == 0 || ss.State.Leases.Keys.HasRates(group):
 		return protocol.KeysUsed
-	case ss.State.Leases.Keys.IsFair(group):
-		// A fair group has to know which jobs are prefetched; see prefetch.go.
+	case ss.State.Leases.Keys.IsFair(group), ss.State.Leases.Keys.LimitsRunning(group):
+		// Such a group has to know which jobs are prefetched; see package prefetch.
 		return protocol.KeysUsed
 	}
 	return protocol.KeysUnrated

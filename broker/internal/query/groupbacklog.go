@@ -20,6 +20,7 @@ type GroupFigures struct {
 	Assigned     bool
 
 	MaxRate, RatePerMs uint32 // the group's rate; MaxRate is 0 if it has none
+	MaxRunning         uint32 // the limit on the leases of the whole group, or 0
 
 	Ready      uint64 // can be popped now; a tag filter may skip some
 	Leased     uint64
@@ -171,6 +172,7 @@ func (qs *Queries) groupPage(groups []string, from uint32, page *groupPage) (res
 			f, oldest := qs.subscriptionBacklog(slot, &keysLeft)
 			f.Group, f.Sessions, f.Paused = groups[0], uint64(g.Live), qs.PauseLeft(&g.Rules.GroupRules) > 0
 			f.Assigned, f.MaxRate, f.RatePerMs = g.Rules.Assigned, g.Rules.MaxRate, g.Rules.RatePerMs
+			f.MaxRunning = g.Rules.MaxRunning
 			page.rows, page.oldest = append(page.rows, f), append(page.oldest, oldest)
 			left -= 1 + leases.Queues(slot) + (keysPerReport-keysLeft)/keysPerCursor
 		}

@@ -44,6 +44,7 @@ func newOwner(t *testing.T, rules Rules) *testOwner {
 
 func (o *testOwner) NowMs() int64              { return o.nowMs }
 func (o *testOwner) Subs(uint32) []uint32      { return []uint32{testSlot} }
+func (o *testOwner) Leased(uint32) int         { return 0 }
 func (o *testOwner) LevelQueues(uint32) uint16 { return 0 }
 func (o *testOwner) KeyOpened(uint32, uint16)  { o.numKeysOpened++ }
 func (o *testOwner) RateOpened(uint32)         { o.numRatesOpened++ }

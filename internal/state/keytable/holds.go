@@ -21,6 +21,7 @@ type keyHolds struct {
 	// Derived from rows.
 	bySession map[uint64]map[heldLease]uint32
 	perKey    map[groupKey]uint32
+	perGroup  map[uint32]int
 	wheel     *timingwheel.Wheel
 }
 
@@ -38,7 +39,7 @@ type groupKey struct {
 func newKeyHolds() keyHolds {
 	return keyHolds{
 		rows: slab.New[codec.KeyHold](), bySession: map[uint64]map[heldLease]uint32{}, perKey: map[groupKey]uint32{},
-		wheel: timingwheel.New(0),
+		perGroup: map[uint32]int{}, wheel: timingwheel.New(0),
 	}
 }
 
@@ -55,6 +56,8 @@ func (t *Table) ApplyKeyHolds(r *codec.KeyHolds) {
 		}
 		if h.UntilMs != 0 {
 			t.holds.add(h)
+		} else {
+			t.NoteStopped(h.Group, 1)
 		}
 		if k := t.keys.Find(h.Group, h.Key); k != 0 {
 			t.refreshKey(k)
@@ -70,6 +73,7 @@ func (s *keyHolds) add(h codec.KeyHold) {
 	}
 	s.bySession[h.Session][heldLease{h.Token, h.Offset, h.Queue}] = i
 	s.perKey[groupKey{h.Group, h.Key}]++
+	s.perGroup[h.Group]++
 	s.wheel.Schedule(i, h.UntilMs)
 }
 
@@ -82,6 +86,9 @@ func (s *keyHolds) remove(i uint32) {
 	key := groupKey{h.Group, h.Key}
 	if s.perKey[key]--; s.perKey[key] == 0 {
 		delete(s.perKey, key)
+	}
+	if s.perGroup[h.Group]--; s.perGroup[h.Group] == 0 {
+		delete(s.perGroup, h.Group)
 	}
 	s.wheel.Cancel(i)
 	s.rows.Free(i)

@@ -22,17 +22,21 @@ type Rules struct {
 	PerKey   Limit // the default for keys that have no limit of their own
 
 	Rate Rate // limits all messages of the group together, with or without a key
+
+	MaxRunning uint32 // limits the leases and holds of the whole group (running.go); 0 is no limit
 }
 
-func (r Rules) none() bool { return !r.Ordered && !r.Fair && r.PerKey == Unlimited && !r.Rate.IsSet() }
+func (r Rules) none() bool {
+	return !r.Ordered && !r.Fair && r.PerKey == Unlimited && !r.Rate.IsSet() && r.MaxRunning == 0
+}
 
-// keyedGroup holds the rules of a group that has ordering, fairness, key limits or a rate.
+// keyedGroup holds the rules of a group for which HasKeyRules is true.
 type keyedGroup struct {
 	Rules
 	own         map[uint64]OwnLimit // limits and pauses of individual keys, by key hash
 	numOwnRates int                 // how many of those limits have a rate
 
-	startedSub uint32 // slot of the subscription that got the newest start under Rate; derived
+	startedSub uint32 // slot of the subscription that got the newest start; derived
 }
 
 // limitOf returns the limit of a key, with Running 0 during a pause. It ignores Ordered.
@@ -51,7 +55,7 @@ func (g *keyedGroup) limitOf(hash uint64) Limit {
 	return limit
 }
 
-// HasKeyRules reports whether a group has ordering, fairness, key limits or a rate.
+// HasKeyRules reports whether a group has ordering, fairness, key limits, a rate or Rules.MaxRunning.
 func (t *Table) HasKeyRules(group uint32) bool { return t.keyedGroups[group] != nil }
 
 // HasRates reports whether a group, or one of its keys, has a rate.

@@ -89,9 +89,11 @@ func (t *Table) AtRate(group uint32, nowMs int64) bool {
 }
 
 // RateTurns returns the slots of a group's subscriptions in the order in which they get its next starts. It returns nil
-// unless the group has a rate, may start a message at nowMs and reads several topics.
+// unless the group has a rate or Rules.MaxRunning, may start a message at nowMs and reads several topics.
 func (t *Table) RateTurns(group uint32, nowMs int64) []uint32 {
-	if room, limited := t.StartRoom(group, nowMs); !limited || room == 0 || len(t.owner.Subs(group)) < 2 {
+	starts, rated := t.StartRoom(group, nowMs)
+	places, limited := t.RunningRoom(group)
+	if !rated && !limited || starts == 0 || places == 0 || len(t.owner.Subs(group)) < 2 {
 		return nil
 	}
 	subs := t.owner.Subs(group)
@@ -103,7 +105,11 @@ func (t *Table) RateTurns(group uint32, nowMs int64) []uint32 {
 // grant with a token.
 func (t *Table) ChargeGroup(group, slot uint32, n int, atMs int64, token uint64) {
 	g := t.keyedGroups[group]
-	if g == nil || !g.Rate.IsSet() || n == 0 {
+	if g == nil || n == 0 {
+		return
+	}
+	g.startedSub = slot
+	if !g.Rate.IsSet() {
 		return
 	}
 	k := t.keys.Find(group, wholeGroup)
@@ -112,7 +118,7 @@ func (t *Table) ChargeGroup(group, slot uint32, n int, atMs int64, token uint64)
 	}
 	key := t.keys.Rows.Mut(k)
 	key.nextUs = AfterStarts(key.nextUs, atMs, n, g.Rate.spacingUs())
-	key.refundToken, g.startedSub = token, slot
+	key.refundToken = token
 	t.awaitStart(k)
 }
 

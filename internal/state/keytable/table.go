@@ -40,11 +40,13 @@ type Owner interface {
 	NowMs() int64
 	// Subs returns the slots of a group's subscriptions, sorted by subscription id.
 	Subs(group uint32) []uint32
+	// Leased returns the number of a group's leases.
+	Leased(group uint32) int
 	// LevelQueues returns the number of queues per priority level of a topic, or 0 if it has no priorities.
 	LevelQueues(topic uint32) uint16
 	// KeyOpened is called when a key may start a message of a queue.
 	KeyOpened(slot uint32, queue uint16)
-	// RateOpened is called for each subscription of a group when the group's rate allows another start.
+	// RateOpened is called for each subscription of a group when its rate or Rules.MaxRunning allows another start.
 	RateOpened(slot uint32)
 	// Violation is called when a precondition of a record does not hold. The Table ignores that part of the record.
 	Violation(what string)

@@ -57,6 +57,9 @@ var groupMetrics = []groupMetric{
 		func(f *broker.GroupFigures) float64 { return float64(f.Settled) }},
 	{"leasemq_group_sessions", "Live sessions of the group. The value is the same for each of its topics.",
 		func(f *broker.GroupFigures) float64 { return float64(f.Sessions) }},
+	{"leasemq_group_max_running",
+		"The group's limit on the leased messages of all its topics together, or 0 if it has none.",
+		func(f *broker.GroupFigures) float64 { return float64(f.MaxRunning) }},
 	{"leasemq_group_paused", "1 while the group is paused, otherwise 0.",
 		func(f *broker.GroupFigures) float64 { return oneIf(f.Paused) }},
 }

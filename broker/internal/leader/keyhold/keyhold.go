@@ -10,6 +10,8 @@
 //   - One invisible time has passed, if the lease was taken from a handler that seems to hang, or from a client that
 //     stops its handler without answering.
 //
+// A hold also counts against the rule max-running, so a group with that rule holds leases without a key too.
+//
 // The hold is appended before the record that revokes the lease, so that no crash leaves the key free.
 package keyhold
 
@@ -86,7 +88,7 @@ func (kh *Holds) holdKeys(list []Revocation, untilMs int64) {
 	var holds []codec.KeyHold
 	for _, x := range list {
 		h, ok := kh.State.Leases.KeyHoldFor(x.Sub, x.Queue, x.Offset)
-		if !ok && unkeyed[unkeyedLease{kh.State.Leases.At(x.Sub).ID, x.Queue, x.Offset}] {
+		if h.Key == 0 && unkeyed[unkeyedLease{kh.State.Leases.At(x.Sub).ID, x.Queue, x.Offset}] {
 			h, ok = kh.holdWithoutKey(x)
 		}
 		if ok {

@@ -184,8 +184,9 @@ func (kh *Holds) keyIn(group, topic uint32, queue uint16, offset uint64) (key ui
 	return entry.OrderHash, true
 }
 
-// KeyRefuses reports whether the lease of a receipt must not be restored, because other handlers have reached its key's
-// limit in the meantime. If the key cannot be read yet, the lease is restored and blocks the key from then on.
+// KeyRefuses reports whether the lease of a receipt must not be restored, because other handlers have reached the limit
+// of its key or its group in the meantime. If the key cannot be read yet, the lease is restored and blocks the key from
+// then on.
 func (kh *Holds) KeyRefuses(r *lease.Receipt) bool {
 	table := kh.State.Leases
 	if !table.Keys.HasKeyRules(r.Group) {
@@ -194,6 +195,9 @@ func (kh *Holds) KeyRefuses(r *lease.Receipt) bool {
 	slot, _ := table.SlotOf(r.Sub)
 	if _, leased := table.Granted(slot, r.Queue, r.Offset); leased { // it replaces an older lease of the message
 		return false
+	}
+	if room, _ := table.Keys.RunningRoom(r.Group); room == 0 {
+		return true
 	}
 	key, _ := kh.keyAt(slot, r.Queue, r.Offset)
 	return key != 0 && !table.Keys.KeyMayRun(r.Group, key)
