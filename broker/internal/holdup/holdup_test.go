@@ -100,6 +100,7 @@ func TestAReasonAppliesOnlyToTheJobsThatItStops(t *testing.T) {
 		{"a high rate", func(s *Subscription) { s.Rated, s.RateRoom, s.AtRate = true, 1, true }, unread, Rate, leaseRoom},
 		{"a rate and blocked jobs", func(s *Subscription) { s.AtRate = true }, blocked, Keys, leaseRoom},
 		{"a paused key", func(*Subscription) {}, Queue{Leased: 4, Blocked: 1, KeyPaused: true}, KeyPaused | Keys, leaseRoom},
+		{"max running", func(s *Subscription) { s.LimitsRunning = true }, unread, MaxRunning, leaseRoom},
 		{"max in flight", func(s *Subscription) { s.MaxInFlight = 4 }, unread, MaxInFlight, 0},
 		{"a lowered max in flight", func(s *Subscription) { s.MaxInFlight = 2 }, unread, MaxInFlight, 0},
 		{"an assigned group", func(s *Subscription) { s.Assigned, s.Draining, s.UnsettledFree = true, true, 0 }, unread, Drain, leaseRoom},
