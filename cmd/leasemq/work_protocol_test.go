@@ -176,6 +176,7 @@ func TestWorkPausesOnlyTheBranchOfALineAndKeepsTheRulesOfPlainSteps(t *testing.T
 		say postpone; next
 		step begin ',"name":"plain"'
 		step begin ',"name":"last"'
+		step begin ',"name":"flaky"'
 		say done ',"result":"ok"'; next`, "--persistent")
 	w.wantResult(sent, "ok", "")
 	replies, _ := os.ReadFile(filepath.Join(w.dir, "replies"))
@@ -185,7 +186,8 @@ func TestWorkPausesOnlyTheBranchOfALineAndKeepsTheRulesOfPlainSteps(t *testing.T
 		4: `"stopped":"retrying".*only the last try, as step.Failed.*"only_branch":true`,
 		5: `^}$`,
 		6: `"error":"no".*"failed":true.*"may_be_plain":true`,
-		7: `"error":"no".*"failed":true.*"last_try":true}$`,
+		7: `"error":"no".*"failed":true}$`,
+		8: `"failures":1,"at_group_limit":true,"last_try":true}$`,
 	} {
 		if len(lines) <= i || !regexp.MustCompile(want).MatchString(lines[i]) {
 			t.Errorf("reply %d does not match %s:\n%s", i, want, replies)
