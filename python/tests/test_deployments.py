@@ -63,6 +63,12 @@ def test_a_deploy_and_its_rollback_change_the_rules_of_the_group(project, broker
     assert deploy("max_rate='6/m'") == (6, 60_000, 1)
 
 
+def test_a_worker_limits_the_running_jobs_of_its_group(project, broker):
+    project.write("app.configure_tasks(max_running=3); app.task(name='render')(lambda: None)")
+    project.drain()
+    assert json.loads(broker.run("group", "show", "tasks", "-o", "json"))["rules"]["max_running"] == 3
+
+
 def test_two_programs_in_the_same_directory_keep_their_schedules(project, broker):
     # In containers, many programs have the same directory and the same name for their App.
     for topic in ("shop", "blog"):
