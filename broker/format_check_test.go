@@ -242,7 +242,7 @@ func rowVersion(kind codec.RowKind) uint32 {
 		return 12
 	case kind == codec.RowKeyRecord:
 		return 13
-	case kind == codec.RowKeyOverride:
+	case kind == codec.RowKeyOverride, kind == codec.RowKeyWindow:
 		return 16
 	case kind == codec.RowCheckpointSums, kind == codec.RowKeyRate, kind == codec.RowOtherSites, kind == codec.RowSources:
 		return 15

@@ -79,6 +79,9 @@ type GroupOptions struct {
 	// limit. RatePer is from 1 s (the default) to 30 days, and does not apply to MaxKeyRate.
 	MaxRate int
 	RatePer time.Duration
+	// Burst is how many messages MaxRate lets start at once after an idle time, and KeyBurst is the same for the rate of
+	// each key, including a key's own. No period has more starts than its rate. Default: 1, which is even spacing.
+	Burst, KeyBurst int
 	// Assigned assigns each queue to one consumer, which reads it in order and commits offsets; see
 	// Consumer.RunAssigned. Unassigned turns that off in an update. The mode can change only while the group has no
 	// consumer. Move is how long a consumer has to hand over a queue. Default: 30 s.

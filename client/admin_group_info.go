@@ -49,6 +49,7 @@ type GroupRules struct {
 	MaxPerKey, MaxKeyRate uint32 // 0 means no limit
 	KeyRatePerMs          uint32
 	MaxRate, RatePerMs    uint32 // a MaxRate of 0 means no limit
+	Burst, KeyBurst       uint32 // 1 means even spacing
 
 	Assigned bool
 	MoveMs   uint32

@@ -357,6 +357,10 @@ func vectors() []vector {
 			{NewMessageID(0x01020304, 0x1112131415161718), 0x2122, ResultLost, 0x3132333435363738, 0x4142434445464748, 0x5152535455565758},
 		}}),
 		stateVector("row ENDINGS", &EndingsRow{Marks: []EndingMark{{0x0102, MarkCancelled, 0x1112131415161718}}}),
+		stateVector("row KEY_WINDOW", &KeyWindowRow{
+			Group: 0x01020304, Key: 0x1112131415161718, SinceMs: 0x2122232425262728,
+			Starts: []CountedStarts{{UntilMs: 0x3132333435363738, Units: 0x4142434445464748}},
+		}),
 		stateVector("row KEY_START", &KeyStartRow{Group: 0x01020304, Key: 0x1112131415161718, NextUs: 0x2122232425262728}),
 		stateVector("row STATE", &StateRow{
 			LogStart: 0x0102030405060708, NextTopic: 0x11121314, NextGroup: 0x21222324, NextSub: 0x31323334, LastSession: 0x4142434445464748,

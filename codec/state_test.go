@@ -73,7 +73,7 @@ func stateRecords() []stateRecord {
 		new(TooLate), new(Result), new(ResultsRow),
 		new(CursorRow), new(MessageRow), new(MemoryRow), new(UnseenRow), new(SettledRow), new(EndingsRow), new(PopMarkRow),
 		new(Schedule), new(Tick), new(ScheduleRow), new(ScheduleControl), new(JobDeadlineRow), new(KeyHolderRow), new(Format), new(Backup), new(Answered),
-		new(User), new(UsersRow), new(SessionOwner), new(StatedRules), new(Sources), new(Worker), new(Shards), new(KeyLimit), new(KeyRate), new(GrantByKey), new(KeysRow), new(KeyStartRow), new(WallClock), new(Forget), new(Attempts), new(History), new(Checkpoint), new(Retry), new(RetryNow), new(Discard), new(Published), new(NotesRow), new(Reset), new(Filter), new(ResetRow), new(Join), new(Assign), new(Commit), new(MemberRow), new(Fire), new(Recall), new(DelayRow), new(PendingRow), new(DelayedSegmentRow), new(LateRow), new(FireMarkRow), new(DelayedTopicRow),
+		new(User), new(UsersRow), new(SessionOwner), new(StatedRules), new(Sources), new(Worker), new(Shards), new(KeyLimit), new(KeyRate), new(GrantByKey), new(KeysRow), new(KeyStartRow), new(KeyWindowRow), new(WallClock), new(Forget), new(Attempts), new(History), new(Checkpoint), new(Retry), new(RetryNow), new(Discard), new(Published), new(NotesRow), new(Reset), new(Filter), new(ResetRow), new(Join), new(Assign), new(Commit), new(MemberRow), new(Fire), new(Recall), new(DelayRow), new(PendingRow), new(DelayedSegmentRow), new(LateRow), new(FireMarkRow), new(DelayedTopicRow),
 	}
 }
 

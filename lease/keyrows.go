@@ -24,10 +24,13 @@ func (w *rowWriter) keyLimits() {
 	}
 }
 
-// keyStarts writes the earliest next start of each rate-limited key.
+// keyStarts writes the earliest next start of each rate-limited key, and the recent starts of those with a burst.
 func (w *rowWriter) keyStarts() {
 	for _, row := range w.v.keys.Starts() {
 		w.row(codec.RowKeyStart, row.Append(w.buf))
+	}
+	for _, row := range w.v.keys.Windows() {
+		w.row(codec.RowKeyWindow, row.Append(w.buf))
 	}
 }
 
@@ -71,7 +74,7 @@ func (w *rowWriter) keys(ci uint32) {
 	}
 }
 
-// keyRow loads a row of kind RowKeys, RowKeyLimit, RowKeyRate, RowKeyOverride, RowKeyStart or RowKeyHolds.
+// keyRow loads a row of kind RowKeys, RowKeyLimit, RowKeyRate, RowKeyOverride, RowKeyStart, RowKeyWindow or RowKeyHolds.
 func (l *Loader) keyRow(kind codec.RowKind, b []byte) error {
 	t := l.t
 	switch kind {
@@ -102,6 +105,15 @@ func (l *Loader) keyRow(kind codec.RowKind, b []byte) error {
 			return err
 		}
 		t.Keys.ApplyKeyStart(&r)
+		return nil
+	case codec.RowKeyWindow:
+		var r codec.KeyWindowRow
+		if err := r.Decode(b); err != nil {
+			return err
+		}
+		if !t.Keys.LoadWindow(&r) {
+			return fmt.Errorf("invalid window row for key %016x of group %d", r.Key, r.Group)
+		}
 		return nil
 	case codec.RowKeyHolds:
 		var r codec.KeyHolds

@@ -92,7 +92,8 @@ func (l *Loader) Row(kind codec.RowKind, b []byte) error {
 			return err
 		}
 		return l.countUnseen(&l.unseen)
-	case codec.RowKeys, codec.RowKeyLimit, codec.RowKeyRate, codec.RowKeyOverride, codec.RowKeyStart, codec.RowKeyHolds:
+	case codec.RowKeys, codec.RowKeyLimit, codec.RowKeyRate, codec.RowKeyOverride, codec.RowKeyStart, codec.RowKeyHolds,
+		codec.RowKeyWindow:
 		return l.keyRow(kind, b)
 	case codec.RowNotes:
 		var r codec.NotesRow

@@ -10,6 +10,8 @@ const (
 	DefaultRatePerMs = 1000
 	// MaxKeyRatePerMs is the longest period of a key's rate. It bounds how long the broker remembers an idle key.
 	MaxKeyRatePerMs = 60 * 60 * 1000
+
+	maxBurst = 1_000_000
 )
 
 // Period returns the rule that holds the period of x, or nil if x is not a rate.

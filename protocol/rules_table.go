@@ -44,6 +44,8 @@ type GroupRules struct {
 	KeyRatePerMs     uint32 // the period of MaxKeyRate; needs version 2 of the protocol
 	KeepResultsMs    uint64 // how long results are kept, or HoldForever; needs version 3 of the protocol
 	MaxRunning       uint32 // leased messages of the whole group; 0 is no limit; needs version 3 of the protocol
+	Burst            uint32 // starts that MaxRate allows at once after an idle time; needs version 3 of the protocol
+	KeyBurst         uint32 // the same for the rate of each key
 }
 
 // UnlimitedRunning in MaxRunning removes the limit in UPDATE_GROUP, where 0 keeps the current value. It is never stored.
@@ -312,6 +314,16 @@ var Rules = []Rule{
 		Unlimited: uint64(UnlimitedRunning), Zero: uint64(UnlimitedRunning),
 		Meaning:   "maximum number of leased jobs of the whole group, across all its topics and consumers",
 		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.MaxRunning }),
+	},
+	{
+		Number: 35, Name: "burst", Flag: "burst", Unit: Count, Default: 1, Least: 1, Most: maxBurst,
+		Meaning:   "number of jobs that --max-rate lets start at once after an idle time; 1 spaces all starts evenly",
+		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.Burst }),
+	},
+	{
+		Number: 36, Name: "key burst", Flag: "key-burst", Unit: Count, Default: 1, Least: 1, Most: maxBurst,
+		Meaning:   "number of jobs that the rate of an order key lets start at once after an idle time; 1 spaces all starts evenly",
+		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.KeyBurst }),
 	},
 }
 

@@ -170,6 +170,8 @@ func zeroSetting(c *cobra.Command, flag string) error {
 		return errors.New("1 is the least; -1 is for any number")
 	case "back-off-min", "back-off-max":
 		return errors.New("more than 0 is needed; --back-off none is for no wait")
+	case "burst", "key-burst":
+		return errors.New("1 is the least, which spaces the starts evenly")
 	case "keep-results":
 		return errors.New("1s is the least, which still serves a sender that waits for its job")
 	case "queues":

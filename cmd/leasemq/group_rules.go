@@ -315,6 +315,10 @@ func (s *rulesShown) text(w io.Writer, sources plumbing.Sources) {
 			if x.Get(r) != 0 {
 				text += " per " + spelled(cmp.Or(x.Period().Get(r), protocol.DefaultRatePerMs))
 			}
+		case "burst", "key-burst":
+			if x.Get(r) <= 1 {
+				continue
+			}
 		case "back-off-min", "back-off-max", "max-expiries", "max-session-losses", "rate-per", "key-rate-per":
 			continue
 		}
@@ -438,6 +442,10 @@ func (a *app) warnOfRules(ctx context.Context, c *client.Client, group string, a
 			a.note("leasemq: --move-within has no effect without --assigned")
 		case name == "rate-per" && g.Rules.MaxRate == 0:
 			a.note("leasemq: --rate-per has no effect without --max-rate")
+		case name == "burst" && g.Rules.Burst > 1 && g.Rules.MaxRate == 0:
+			a.note("leasemq: --burst has no effect without --max-rate; the burst of each key is --key-burst")
+		case name == "key-burst" && g.Rules.KeyBurst > 1 && g.Rules.MaxKeyRate == 0:
+			a.note("leasemq: without --max-key-rate, --key-burst applies only to the keys that have a rate of their own")
 		case name == "key-rate-per" && g.Rules.MaxKeyRate == 0:
 			a.note("leasemq: --key-rate-per has no effect without --max-key-rate")
 		case f.period != nil && f.rule.Get(&g.Rules) != 0 && f.period.rule.Get(asked) == 0 &&

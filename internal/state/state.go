@@ -470,6 +470,12 @@ func (st *State) setKeyRules(group uint32, stampMs int64) {
 	if g.Rules.MaxKeyRate != 0 && protocol.IsLongPeriod(g.Rules.KeyRatePerMs) {
 		ofKeys.Rate.PeriodMs = g.Rules.KeyRatePerMs
 	}
+	if g.Rules.Burst > 1 && rate.IsSet() {
+		rate.Burst = g.Rules.Burst
+	}
+	if g.Rules.KeyBurst > 1 { // it also applies to the keys that have a rate of their own
+		ofKeys.Rate.Burst = g.Rules.KeyBurst
+	}
 	st.Leases.SetKeyRules(group, keytable.Rules{
 		Rate: rate, MaxRunning: g.Rules.MaxRunning, Fair: g.Rules.Fair,
 		Ordered: g.Rules.Ordered, HoldDead: g.Rules.OnDead == protocol.OnDeadHold,

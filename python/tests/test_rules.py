@@ -42,6 +42,13 @@ def test_the_rate_of_a_key_has_a_period(project):
     assert (rules["max_key_rate"], rules["key_rate_per_ms"]) == (20, 60_000)
 
 
+def test_a_worker_states_the_bursts_of_its_rates(project):
+    project.write('app.handler("t", group="g", max_key_rate="20/m", key_burst=5, max_rate=100, burst=30)(print)')
+    project.drain()
+    rules = project.rules("g")
+    assert (rules["key_burst"], rules["burst"]) == (5, 30)
+
+
 def test_the_period_of_the_group_is_refused_beside_the_rate_of_a_key(project, capfd):
     project.write('app.handler("t", group="g", max_key_rate=2, rate_per="1m")(print)')
     assert project.start().wait(PATIENCE) == 1

@@ -125,6 +125,9 @@ func (g *Group) Entries(format uint32) (entries []codec.SourceEntry) {
 			s.Flag == "max-running" && format < codec.MaxRunningFormat {
 			continue
 		}
+		if (s.Flag == "burst" || s.Flag == "key-burst") && format < codec.BurstFormat {
+			continue
+		}
 		add := func(kind uint8, values ...uint64) {
 			for _, v := range values {
 				entries = append(entries, codec.SourceEntry{Number: s.Number, Kind: kind, Value: v})

@@ -50,6 +50,8 @@ var settings = []setting{
 	{Rule: rule("max-per-key"), safer: lowerOrSome, isLimit: true},
 	{Rule: rule("max-key-rate"), period: rule("key-rate-per"), safer: slower, isLimit: true},
 	{Rule: rule("max-rate"), period: rule("rate-per"), safer: slower, isLimit: true},
+	{Rule: rule("burst"), safer: lowerOrSome, isLimit: true},
+	{Rule: rule("key-burst"), safer: lowerOrSome, isLimit: true},
 }
 
 // settingNumbered has the settings by the numbers of their rules.

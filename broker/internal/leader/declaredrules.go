@@ -112,6 +112,11 @@ func (dc *declarations) applyRules(o *request.Request, id uint32, workers declar
 			w.Stated.MaxRunning, w.Profile.MaxRunning = 0, 0
 		}
 	}
+	if dc.Journal.Format() < codec.BurstFormat {
+		for i := range workers.Running {
+			workers.Running[i].Stated.Burst, workers.Running[i].Stated.KeyBurst = 0, 0
+		}
+	}
 	before := dc.rulesOf(id)
 	after := before.Decide(workers)
 	update, sources := after.Update(&before), dc.sourcesRecord(id, &after)

@@ -50,13 +50,22 @@ func (ad *admin) createGroup(name string, rules protocol.GroupRules, named, set 
 
 // checkRules refuses rules that are invalid, or that some node of the cluster could not read.
 func (ad *admin) checkRules(rules *protocol.GroupRules) error {
-	return cmp.Or(rules.Validate(), ad.checkKeepResults(rules.KeepResultsMs), ad.checkMaxRunning(rules.MaxRunning))
+	return cmp.Or(rules.Validate(), ad.checkKeepResults(rules.KeepResultsMs), ad.checkMaxRunning(rules.MaxRunning),
+		ad.checkBursts(rules))
 }
 
 func (ad *admin) checkMaxRunning(limit uint32) error {
 	if limit != 0 && limit != protocol.UnlimitedRunning && ad.Journal.Format() < codec.MaxRunningFormat {
 		return request.Refusal(protocol.Unsupported, 0, "a group can have the rule max-running only when all nodes of "+
 			"the cluster run version 0.13 or later: upgrade them")
+	}
+	return nil
+}
+
+func (ad *admin) checkBursts(rules *protocol.GroupRules) error {
+	if max(rules.Burst, rules.KeyBurst) > 1 && ad.Journal.Format() < codec.BurstFormat {
+		return request.Refusal(protocol.Unsupported, 0, "a rate can allow a burst only when all nodes of the cluster run "+
+			"version 0.13 or later: upgrade them")
 	}
 	return nil
 }

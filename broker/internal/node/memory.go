@@ -101,6 +101,7 @@ func (rd *Reader) stateBytes() (sum int64) {
 		{leases.Aside(), 100}, // only the leader has these, and they shrink when it restarts
 		{leases.Keys.KeyQueues(), keyQueueBytes},
 		{leases.Keys.IdleKeys(), idleKeyBytes},
+		{leases.Keys.WindowBytes(), 1},
 		{st.Topics.Copies(), copyBytes},
 		{st.Steps.Len() + st.Steps.NumJobs(), 75},
 		{st.Stored.Keys() + keptKeys, uniqueKeyBytes},
@@ -147,7 +148,9 @@ func (rd *Reader) lacksMemoryFor(sub *lease.Sub) bool {
 // used up their share of the memory.
 func (rd *Reader) HoldsNewKeys(group uint32) bool {
 	budget, leases := rd.node.stateBudgetBytes, rd.State.Leases
-	bytesOf := func(idle, keyQueues int) int64 { return int64(idle)*idleKeyBytes + int64(keyQueues)*keyQueueBytes }
+	// The windows of bursts are not counted by group, so each idle key is taken to have an equal part of them.
+	perIdleKey := idleKeyBytes + int64(leases.Keys.WindowBytes()/max(leases.Keys.IdleKeys(), 1))
+	bytesOf := func(idle, keyQueues int) int64 { return int64(idle)*perIdleKey + int64(keyQueues)*keyQueueBytes }
 	all := bytesOf(leases.Keys.IdleKeys(), leases.Keys.KeyQueues())
 	if budget == 0 || all < budget/minShare || !leases.Keys.HasKeyRates(group) {
 		return false

@@ -54,6 +54,7 @@ func newRows() map[codec.RowKind]row {
 		codec.RowReset:           new(codec.ResetRow),
 		codec.RowKeys:            new(codec.KeysRow),
 		codec.RowKeyStart:        new(codec.KeyStartRow),
+		codec.RowKeyWindow:       new(codec.KeyWindowRow),
 		codec.RowKeyHolds:        new(codec.KeyHolds),
 		codec.RowKeyLimit:        new(codec.KeyLimit),
 		codec.RowKeyOverride:     new(codec.KeyOverride),

@@ -15,7 +15,9 @@ type idleKey struct {
 
 // delaysStarts reports whether a key whose next start is at nextUs can still delay a grant that follows the latest
 // GRANT_BY_KEY record.
-func (t *Table) delaysStarts(nextUs int64) bool { return nextUs > max(t.grantedMs*1000-slackUs, 0) }
+func (t *Table) delaysStarts(nextUs int64) bool { return delaysStartsAfter(t.grantedMs, nextUs) }
+
+func delaysStartsAfter(grantedMs, nextUs int64) bool { return nextUs > max(grantedMs*1000-slackUs, 0) }
 
 // idleKeys is a heap with the earliest next start first, so that a key with a long period keeps no others in memory.
 type idleKeys []idleKey
@@ -61,12 +63,20 @@ func (t *Table) addIdleKey(key idleKey) {
 	t.numIdleKeys[key.group]++
 }
 
+// awaitRecovery keeps a key without messages until its rate has recovered. A key with a burst can become idle after each
+// start of a period, but gets only one entry, which forgetKey renews.
+func (t *Table) awaitRecovery(key *activeKey) {
+	if wasAwaited := t.setAwaited(key, true); !wasAwaited {
+		t.addIdleKey(idleKey{t.recoveredUs(key), key.hash, key.group})
+	}
+}
+
 // updateIdleKeys must be called after the waits of a group's keys have been shortened.
 func (t *Table) updateIdleKeys(group uint32) {
 	for i := range t.idleKeys {
 		if idle := &t.idleKeys[i]; idle.group == group {
 			if k := t.keys.Find(group, idle.hash); k != 0 {
-				idle.nextUs = min(idle.nextUs, t.keys.Rows.At(k).nextUs)
+				idle.nextUs = min(idle.nextUs, t.recoveredUs(t.keys.Rows.At(k)))
 			}
 		}
 	}
@@ -109,8 +119,17 @@ func (t *Table) forgetIdleKeys(nowMs int64, limit int) (more bool) {
 // forgetKey removes a lapsed key, unless it has got messages or starts since it became idle.
 func (t *Table) forgetKey(idle idleKey) {
 	k := t.keys.Find(idle.group, idle.hash)
-	if k != 0 && t.keys.Rows.At(k).firstQueue == 0 && !t.delaysStarts(t.keys.Rows.At(k).nextUs) {
-		t.keys.Remove(k)
+	if k == 0 {
+		return
+	}
+	key := t.keys.Rows.At(k)
+	wasAwaited := t.setAwaited(key, false)
+	switch {
+	case key.firstQueue != 0:
+	case !t.delaysStarts(t.recoveredUs(key)):
+		t.removeKey(k)
+	case wasAwaited:
+		t.awaitRecovery(key)
 	}
 }
 

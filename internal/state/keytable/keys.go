@@ -75,10 +75,10 @@ func (t *Table) tidyKeyQueue(l uint32) {
 	}
 	t.keyWheel.Cancel(k)
 	delete(t.loadedLeasesMs, k)
-	if key := t.keys.Rows.At(k); t.delaysStarts(key.nextUs) {
-		t.addIdleKey(idleKey{key.nextUs, key.hash, key.group})
+	if key := t.keys.Rows.At(k); t.delaysStarts(t.recoveredUs(key)) {
+		t.awaitRecovery(key)
 	} else {
-		t.keys.Remove(k)
+		t.removeKey(k)
 	}
 }
 
@@ -119,9 +119,10 @@ func (t *Table) roomOfKey(k uint32, nowMs int64) (n uint32, retryAtMs int64) {
 	if room == 0 {
 		return 0, 0
 	}
-	nextUs := t.keys.Rows.At(k).nextUs
-	if n = limit.Rate.startsAt(nextUs, nowMs); n == 0 {
-		retryAtMs = allowedAtMs(nextUs)
+	key := t.keys.Rows.At(k)
+	p := t.paceOf(key.group, key.hash, limit.Rate, key.nextUs)
+	if n = p.room(nowMs); n == 0 {
+		retryAtMs = allowedAtMs(p.allowedUs())
 	}
 	return min(n, room), retryAtMs
 }

@@ -39,11 +39,16 @@ func (own OwnLimit) Record(group uint32) codec.KeyOverride {
 
 func (own OwnLimit) hasRate() bool { return own.Starts != 0 && own.Starts != NoLimit }
 
-// over returns the key's limits, and those of its group where it has none. It ignores the pause.
+// over returns the key's limits, and those of its group where it has none. A rate of its own has the
+// burst of the group's keys. It ignores the pause.
 func (own OwnLimit) over(ofGroup Limit) Limit {
 	limit := Limit{cmp.Or(own.Running, ofGroup.Running), ofGroup.Rate}
 	if own.Starts != 0 {
 		limit.Rate = KeyRate(own.Starts, own.PeriodMs)
+		limit.Rate.Burst = ofGroup.Rate.Burst
+	}
+	if !limit.Rate.IsSet() {
+		limit.Rate.Burst = 0
 	}
 	return limit
 }

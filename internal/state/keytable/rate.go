@@ -5,11 +5,12 @@ import "cmp"
 // Rate allows Starts messages to start in any window of PeriodMs. It serves a key and a whole group. The zero value is
 // no limit.
 //
-// The starts are spaced evenly, so the whole state of a rate is nextUs, the earliest time of its next start on the
-// lease clock. The methods of Rate compute with that number, and an activeKey stores it.
+// Without a burst, the starts are spaced evenly, so the whole state of a rate is nextUs, the earliest time of its next
+// start on the lease clock. The methods of Rate compute with that number, and an activeKey stores it.
 type Rate struct {
 	Starts   uint32
 	PeriodMs uint32 // 0 for a second
+	Burst    uint32 // how many starts may follow an idle time at once (burst.go); 0 for even spacing
 }
 
 // KeyRate returns the rate of a key from the numbers of a record, in which NoLimit stands for no rate.
@@ -17,11 +18,28 @@ func KeyRate(starts, periodMs uint32) Rate {
 	if starts == NoLimit {
 		starts = 0
 	}
-	return Rate{starts, periodMs}
+	return Rate{Starts: starts, PeriodMs: periodMs}
 }
 
 // IsSet reports whether r limits anything.
 func (r Rate) IsSet() bool { return r.Starts != 0 }
+
+func (r Rate) hasBurst() bool { return r.Burst > 1 && r.IsSet() }
+
+// spacesLike reports whether two rates differ at most in their bursts.
+func (r Rate) spacesLike(other Rate) bool {
+	return r.Starts == other.Starts && r.PeriodMs == other.PeriodMs
+}
+
+func (r Rate) periodMs() int64 { return int64(cmp.Or(r.PeriodMs, 1000)) }
+
+// aheadUs returns how far a burst may run ahead of the even spacing.
+func (r Rate) aheadUs() int64 {
+	if !r.hasBurst() {
+		return 0
+	}
+	return int64(min(r.Burst, r.Starts)-1) * r.spacingUs()
+}
 
 // Timers fire a few milliseconds late, so a rate may catch up on the starts that it missed in the last slackUs. To
 // compensate, the spacing spreads one period's starts over the period plus slackUs. No period therefore contains more
@@ -29,7 +47,7 @@ func (r Rate) IsSet() bool { return r.Starts != 0 }
 const slackUs = 10_000
 
 // spreadUs returns the time over which the starts of one period are spread.
-func (r Rate) spreadUs() int64 { return int64(cmp.Or(r.PeriodMs, 1000))*1000 + slackUs }
+func (r Rate) spreadUs() int64 { return r.periodMs()*1000 + slackUs }
 
 // spacingUs returns the time between two starts. Without a limit, that is one microsecond.
 func (r Rate) spacingUs() int64 {
@@ -37,12 +55,12 @@ func (r Rate) spacingUs() int64 {
 	return (r.spreadUs() + starts - 1) / starts
 }
 
-// startsAt returns how many messages may start at nowMs, or NoLimit.
-func (r Rate) startsAt(nextUs, nowMs int64) uint32 {
+// startsAt returns how many messages may start at nowMs if they may run aheadUs ahead of the spacing, or NoLimit.
+func (r Rate) startsAt(nextUs, nowMs, aheadUs int64) uint32 {
 	if !r.IsSet() {
 		return NoLimit
 	}
-	lateUs := min(nowMs*1000-nextUs, slackUs)
+	lateUs := min(nowMs*1000-nextUs, slackUs) + aheadUs
 	if lateUs < 0 {
 		return 0
 	}

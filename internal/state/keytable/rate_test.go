@@ -27,7 +27,7 @@ func TestARateIsReachedAndNoWindowExceedsIt(t *testing.T) {
 	const periods = 5
 	seed := testsize.Seed()
 	t.Logf("seed %d", seed)
-	for _, rate := range []Rate{{1, 1000}, {20, 60_000}, {700, 1000}, {5000, 2000}} {
+	for _, rate := range []Rate{{1, 1000, 0}, {20, 60_000, 0}, {700, 1000, 0}, {5000, 2000, 0}} {
 		eachScope(t, rate, func(t *testing.T, o *testOwner) {
 			random, most, periodMs := rand.New(rand.NewPCG(seed, 1)), int(rate.Starts), int64(rate.PeriodMs)
 			o.send(slices.Repeat([]string{"a"}, (periods+1)*most)...)
@@ -50,7 +50,7 @@ func TestARateIsReachedAndNoWindowExceedsIt(t *testing.T) {
 }
 
 func TestTheOwnerIsToldWhenARateAllowsTheNextStart(t *testing.T) {
-	eachScope(t, Rate{1, 1000}, func(t *testing.T, o *testOwner) {
+	eachScope(t, Rate{1, 1000, 0}, func(t *testing.T, o *testOwner) {
 		o.send("a", "a")
 		o.wantStarts(0)
 		if atMs, ok := o.table.NextTimer(); !ok || atMs > o.nowMs+1000 {
@@ -68,7 +68,7 @@ func TestTheOwnerIsToldWhenARateAllowsTheNextStart(t *testing.T) {
 }
 
 func TestOnlyTheLatestStartIsRefunded(t *testing.T) {
-	eachScope(t, Rate{1, 1000}, func(t *testing.T, o *testOwner) {
+	eachScope(t, Rate{1, 1000, 0}, func(t *testing.T, o *testOwner) {
 		refund := func(offset, token uint64) (codec.KeyStartRow, bool) {
 			if o.table.HasKeyRates(testGroup) {
 				return o.table.RefundKey(o.table.QueueOf(o.cursor, offset), token, o.nowMs)
@@ -110,7 +110,7 @@ func TestAMillionIdleKeysAreForgotten(t *testing.T) {
 		spacingMs = 3000 // of 20 per minute
 		mostKeys  = perGrant * (spacingMs/everyMs + 3)
 	)
-	o := newOwner(t, Rules{PerKey: Limit{Running: NoLimit, Rate: Rate{20, 60_000}}})
+	o := newOwner(t, Rules{PerKey: Limit{Running: NoLimit, Rate: Rate{20, 60_000, 0}}})
 	o.setLimit("slow", NoLimit, 1, 3_600_000)
 	o.send("slow")
 	for n := range testsize.Choose(100_000, 1_000_000, 1_000_000) / perGrant {

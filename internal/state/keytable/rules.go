@@ -35,6 +35,8 @@ type keyedGroup struct {
 	Rules
 	own         map[uint64]OwnLimit // limits and pauses of individual keys, by key hash
 	numOwnRates int                 // how many of those limits have a rate
+	// countedSinceMs has the times at which a burst was added to a rate in use, or 0, at wholeGroup and anyKey.
+	countedSinceMs [2]int64
 
 	startedSub uint32 // slot of the subscription that got the newest start; derived
 }
@@ -45,7 +47,7 @@ func (g *keyedGroup) limitOf(hash uint64) Limit {
 		return Unlimited
 	}
 	own, ok := g.own[hash]
-	if !ok {
+	if !ok && g.PerKey.Rate.Burst == 0 {
 		return g.PerKey
 	}
 	limit := own.over(g.PerKey)
@@ -84,7 +86,7 @@ func (t *Table) HoldsDead(group uint32) bool {
 // LimitsKeys reports whether a group is ordered, or has a limit for some key.
 func (t *Table) LimitsKeys(group uint32) bool {
 	g := t.keyedGroups[group]
-	return g != nil && (g.Ordered || g.PerKey != Unlimited || len(g.own) > 0)
+	return g != nil && (g.Ordered || g.PerKey.Running != NoLimit || g.PerKey.Rate.IsSet() || len(g.own) > 0)
 }
 
 // WouldChange reports whether SetRules would change the rules of a group.
@@ -102,11 +104,15 @@ func (t *Table) SetRules(group uint32, rules Rules, stampMs int64) {
 		return
 	}
 	g := t.ensureKeyedGroup(group)
-	t.changeRate(group, g.Rate, rules.Rate)
+	t.noteNewBursts(group, rules, stampMs)
+	t.changeRate(group, rules.Rate, stampMs)
 	if rules.Ordered && !g.Ordered {
 		t.sortKeyReady(group)
 	}
 	hadLongWaits := g.PerKey.Rate.PeriodMs != 0 && g.PerKey != rules.PerKey
+	if g.PerKey.Rate.Burst != rules.PerKey.Rate.Burst && g.PerKey.Rate.spacesLike(rules.PerKey.Rate) {
+		hadLongWaits = false // the keys must still make up for their bursts
+	}
 	g.Rules = rules
 	if hadLongWaits {
 		t.shortenWaits(group, stampMs)
@@ -133,7 +139,8 @@ func (t *Table) dropKeyedGroupIfUnused(group uint32) {
 // DropRules removes the key rules and key limits of a deleted group.
 func (t *Table) DropRules(group uint32) {
 	if g := t.keyedGroups[group]; g != nil {
-		t.changeRate(group, g.Rate, Rate{})
+		t.noteNewBursts(group, Rules{}, 0)
+		t.changeRate(group, Rate{}, 0)
 		t.keyLimits -= len(g.own)
 		for hash, own := range g.own {
 			delete(t.timedPauses, groupKey{group, hash})

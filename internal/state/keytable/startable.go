@@ -29,8 +29,8 @@ func (t *Table) StartableOfKey(group uint32, hash uint64, nowMs int64) Startable
 	}
 	s := Startable{uint64(room), uint64(room)}
 	if limit.Rate.IsSet() {
-		due := limit.Rate.dueStarts(nextUs, nowMs, leased > 0)
-		s.Due = min(s.Due, max(due, uint64(limit.Rate.startsAt(nextUs, nowMs))))
+		p := t.paceOf(group, hash, limit.Rate, nextUs)
+		s.Due = min(s.Due, max(p.due(nowMs, leased > 0), uint64(p.room(nowMs))))
 	}
 	return s
 }
@@ -111,5 +111,5 @@ func (t *Table) DueStarts(group uint32, nowMs int64, busy bool) (starts uint64, 
 	if g == nil || !g.Rate.IsSet() {
 		return 0, false
 	}
-	return g.Rate.dueStarts(t.NextStartUs(group), nowMs, busy), true
+	return t.paceOfGroup(group).due(nowMs, busy), true
 }

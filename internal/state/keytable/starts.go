@@ -25,14 +25,17 @@ func (t *Table) countKeyStart(k uint32, atMs int64, refundable uint64) {
 	if limit := g.limitOf(key.hash); limit.Rate.IsSet() {
 		x := t.keys.Rows.Mut(k)
 		x.nextUs, x.refundToken = limit.Rate.nextStart(key.nextUs, atMs), refundable
+		t.countInWindow(x, limit.Rate, 1, atMs)
 	}
 }
 
 // shortenWait lets key k wait at most one spacing of its new rate after stampMs. A mistaken rate of one per hour would
-// otherwise stop the key for an hour after its correction.
+// otherwise stop the key for an hour after its correction. Its recent starts count for at most the new period.
 func (t *Table) shortenWait(k uint32, stampMs int64) {
 	key := t.keys.Rows.At(k)
-	if latestUs := stampMs*1000 + t.LimitOf(key.group, key.hash).Rate.spacingUs(); key.nextUs > latestUs {
+	rate := t.LimitOf(key.group, key.hash).Rate
+	t.setWindow(key, t.windowOf(key).EndBy(stampMs+rate.periodMs()+slackUs/1000))
+	if latestUs := stampMs*1000 + rate.aheadUs() + rate.spacingUs(); key.nextUs > latestUs {
 		key = t.keys.Rows.Mut(k)
 		key.nextUs, key.refundToken = latestUs, 0
 	}
@@ -57,7 +60,7 @@ func (t *Table) StartRoom(group uint32, nowMs int64) (room int, limited bool) {
 	if g == nil || !g.Rate.IsSet() {
 		return 1 << 30, false
 	}
-	return int(g.Rate.startsAt(t.NextStartUs(group), nowMs)), true
+	return int(t.paceOfGroup(group).room(nowMs)), true
 }
 
 // StartSpacingUs returns the time between two starts of a group, or 0 if the group has no rate.
@@ -84,8 +87,7 @@ func GroupStartRow(group uint32, nextUs int64) codec.KeyStartRow {
 // AtRate reports whether a group has used up its rate at nowMs on the lease clock. Unlike StartRoom, it stays true
 // between the starts of a high rate.
 func (t *Table) AtRate(group uint32, nowMs int64) bool {
-	k := t.keys.Find(group, wholeGroup)
-	return k != 0 && t.keys.Rows.At(k).nextUs > nowMs*1000-slackUs/2
+	return t.keys.Find(group, wholeGroup) != 0 && t.paceOfGroup(group).allowedUs() > nowMs*1000-slackUs/2
 }
 
 // RateTurns returns the slots of a group's subscriptions in the order in which they get its next starts. It returns nil
@@ -119,14 +121,15 @@ func (t *Table) ChargeGroup(group, slot uint32, n int, atMs int64, token uint64)
 	key := t.keys.Rows.Mut(k)
 	key.nextUs = AfterStarts(key.nextUs, atMs, n, g.Rate.spacingUs())
 	key.refundToken = token
+	t.countInWindow(key, g.Rate, n, atMs)
 	t.awaitStart(k)
 }
 
 // awaitStart sets the timer for the next start of a group, or tells the owner if that time has come.
 func (t *Table) awaitStart(k uint32) {
 	key := t.keys.Rows.At(k)
-	if key.nextUs > t.owner.NowMs()*1000 {
-		t.keyWheel.Schedule(k, allowedAtMs(key.nextUs))
+	if allowedUs := t.paceOfGroup(key.group).allowedUs(); allowedUs > t.owner.NowMs()*1000 {
+		t.keyWheel.Schedule(k, allowedAtMs(allowedUs))
 		return
 	}
 	t.keyWheel.Cancel(k)
@@ -135,18 +138,27 @@ func (t *Table) awaitStart(k uint32) {
 	}
 }
 
-// changeRate adjusts a group's next start to a new rate, so that it follows the latest start by the new spacing. If the
+// changeRate gives a group a new rate at stampMs, and lets its next start follow the latest one by the new spacing. If the
 // rate is removed, so is the next start.
-func (t *Table) changeRate(group uint32, from, to Rate) {
-	k := t.keys.Find(group, wholeGroup)
+func (t *Table) changeRate(group uint32, to Rate, stampMs int64) {
+	g, k := t.keyedGroups[group], t.keys.Find(group, wholeGroup)
+	from := g.Rate
+	g.Rate = to
 	switch {
 	case k == 0 || from == to:
 	case !to.IsSet():
 		t.keyWheel.Cancel(k)
-		t.keys.Remove(k)
+		t.removeKey(k)
 	default:
 		key := t.keys.Rows.Mut(k)
 		key.nextUs += to.spacingUs() - from.spacingUs()
+		if from.hasBurst() && !from.spacesLike(to) { // a burst at a mistaken rate would otherwise stop the group for long
+			key.nextUs = min(key.nextUs, stampMs*1000+to.aheadUs()+to.spacingUs())
+			t.setWindow(key, t.windowOf(key).EndBy(stampMs+to.periodMs()+slackUs/1000))
+		}
+		if !to.hasBurst() {
+			t.setWindow(key, nil)
+		}
 		key.refundToken = 0 // a refund would return the new spacing for a start that has used the old one
 		t.awaitStart(k)
 	}
@@ -183,7 +195,7 @@ func (k *activeKey) refund(rate Rate, token uint64) (r codec.KeyStartRow, ok boo
 }
 
 // ApplyKeyStart applies a KEY_START record or snapshot row, which sets the earliest next start of a key or of a whole
-// group.
+// group. If that is not later than before, it refunds one start.
 func (t *Table) ApplyKeyStart(r *codec.KeyStartRow) {
 	if _, limited := t.StartRoom(r.Group, 0); r.Key == wholeGroup && !limited {
 		t.violate("next start of group %d, which has no rate", r.Group)
@@ -196,6 +208,10 @@ func (t *Table) ApplyKeyStart(r *codec.KeyStartRow) {
 			t.addIdleKey(idleKey{r.NextUs, r.Key, r.Group})
 		}
 	}
-	t.keys.Rows.Mut(k).nextUs = r.NextUs
+	key := t.keys.Rows.Mut(k)
+	if r.NextUs <= key.nextUs {
+		t.setWindow(key, t.windowOf(key).Refund(1))
+	}
+	key.nextUs = r.NextUs
 	t.refreshKey(k)
 }

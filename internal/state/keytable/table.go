@@ -62,6 +62,11 @@ type Table struct {
 	keyLimitBytes int64                  // total length of those keys
 	keys          rowmap.Map[activeKey, *activeKey]
 	holds         keyHolds
+
+	windows          map[groupKey]keyWindow // of the keys whose rates allow a burst; nil if there is none
+	numWindowEntries int
+	numCountedSince  int // the times in keyedGroup.countedSinceMs that are not 0
+
 	// grantedMs is the lease clock at the latest GRANT_BY_KEY. After a restart, the clock is at least this value.
 	grantedMs int64
 

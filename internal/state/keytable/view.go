@@ -23,6 +23,7 @@ type View struct {
 	keyMembers *slab.Slab[keyMember]
 	holds      *slab.Slab[codec.KeyHold]
 	index      radix.Index
+	windows    frozenWindows
 	grantedMs  int64
 
 	membersByCursor map[uint32][]uint32 // indexes into keyMembers; built on first use
@@ -34,7 +35,7 @@ func (t *Table) Freeze() *View {
 	return &View{
 		Limits: limits, Overrides: overrides, cursors: t.cursors.Freeze(), keyQueues: t.keyQueues.Freeze(),
 		keys: t.keys.Rows.Freeze(), keyMembers: t.keyMembers.Rows.Freeze(), holds: t.holds.rows.Freeze(),
-		index: t.index.Freeze(), grantedMs: t.grantedMs,
+		index: t.index.Freeze(), windows: t.freezeWindows(), grantedMs: t.grantedMs,
 	}
 }
 
@@ -50,6 +51,9 @@ func (t *Table) Thaw() {
 
 // Starts returns the next start of each key whose rate can still delay a message, and of each group with a rate.
 func (v *View) Starts() []codec.KeyStartRow { return pendingStarts(v.keys, v.grantedMs) }
+
+// Windows returns the recent starts of the rates that allow a burst.
+func (v *View) Windows() []codec.KeyWindowRow { return v.windows.rows(v.grantedMs) }
 
 // Holds returns all holds.
 func (v *View) Holds() []codec.KeyHold { return sortedHolds(v.holds) }
@@ -109,7 +113,7 @@ func (t *Table) keyLimitRecords() (limits []codec.KeyRate, overrides []codec.Key
 func pendingStarts(keys *slab.Slab[activeKey], grantedMs int64) []codec.KeyStartRow {
 	list := make([]codec.KeyStartRow, 0, keys.Len())
 	for i := uint32(1); i < keys.End(); i++ {
-		if k := keys.At(i); keys.Used(i) && (k.hash == wholeGroup || k.nextUs > max(grantedMs*1000-slackUs, 0)) {
+		if k := keys.At(i); keys.Used(i) && (k.hash == wholeGroup || delaysStartsAfter(grantedMs, k.nextUs)) {
 			list = append(list, codec.KeyStartRow{Group: k.group, Key: k.hash, NextUs: k.nextUs})
 		}
 	}
@@ -124,6 +128,12 @@ func pendingStarts(keys *slab.Slab[activeKey], grantedMs int64) []codec.KeyStart
 func (t *Table) Hash(put func(...uint64)) {
 	for _, start := range pendingStarts(t.keys.Rows, t.grantedMs) {
 		put(uint64(start.Group), start.Key, uint64(start.NextUs))
+	}
+	for _, row := range t.freezeWindows().rows(t.grantedMs) {
+		put(uint64(row.Group), row.Key, uint64(row.SinceMs))
+		for _, s := range row.Starts {
+			put(uint64(s.UntilMs), s.Units)
+		}
 	}
 	for _, h := range sortedHolds(t.holds.rows) {
 		put(h.Session, h.Token, uint64(h.Queue), h.Offset, uint64(h.Group), h.Key, uint64(h.UntilMs))
@@ -148,11 +158,15 @@ var (
 	limitRowBytes = max(codec.RowBytes(&codec.KeyRate{}), codec.RowBytes(&codec.KeyOverride{}))
 	holdRowBytes  = codec.RowBytes(&codec.KeyHolds{Holds: make([]codec.KeyHold, 1)})
 	startRowBytes = codec.RowBytes(&codec.KeyStartRow{})
+
+	windowRowBytes = codec.RowBytes(&codec.KeyWindowRow{})
+	countedBytes   = codec.RowBytes(&codec.KeyWindowRow{Starts: make([]codec.CountedStarts, 1)}) - windowRowBytes
 )
 
 // RowBytes returns an upper bound of the size of the table's snapshot rows. It takes constant time.
 func (t *Table) RowBytes() int64 {
 	return int64(t.holds.rows.Len())*holdRowBytes + int64(t.cursors.Len())*(keysRowBytes+codec.RowBlockBytes) +
 		int64(t.Members()+t.blocked)*keyedBytes +
+		int64(len(t.windows)+t.numCountedSince)*windowRowBytes + int64(t.numWindowEntries)*countedBytes +
 		int64(t.keyLimits)*limitRowBytes + t.keyLimitBytes + int64(t.keys.Rows.Len())*startRowBytes
 }

@@ -61,7 +61,7 @@ func (g *Grants) Allowed(p Pop, nowMs int64) int {
 	switch {
 	case !isFair && !table.Keys.HasRates(p.Group):
 		return p.Prefetch
-	case p.IsWaiting, table.Keys.HasKeyRates(p.Group):
+	case p.IsWaiting, table.Keys.HasKeyRates(p.Group), table.Keys.HasBurst(p.Group):
 		return 0
 	}
 	most := min(p.ForHandlers+p.Prefetch, g.roomInRate(p.Group, nowMs))
