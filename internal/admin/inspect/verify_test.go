@@ -592,7 +592,7 @@ func TestGroupsThatWorkInOtherWays(t *testing.T) {
 	r.clean("beside a running broker, after a snapshot")
 	r.kill()
 	report := r.clean("killed")
-	for _, name := range []string{"JOIN", "ASSIGN", "COMMIT", "GRANT_BY_KEY", "KEY_LIMIT"} {
+	for _, name := range []string{"JOIN", "ASSIGN", "COMMIT", "GRANT_BY_KEY", "KEY_OVERRIDE"} {
 		if report.RecordsByType[name] == 0 {
 			t.Errorf("there is no %s: %v", name, report.RecordsByType)
 		}
