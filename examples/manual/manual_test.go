@@ -81,6 +81,28 @@ func TestWorker(t *testing.T) {
 	wantEqual(t, charged, "tea")
 }
 
+func TestAWorkerStatesItsRules(t *testing.T) {
+	ctx, stop, c := connect(t)
+	send(ctx, t, c, "prompts", "to be")
+	var group *client.GroupInfo
+	handle := func(ctx context.Context, _ *client.Delivery) (err error) {
+		defer stop()
+		group, err = c.ShowGroup(ctx, "inference")
+		return err
+	}
+
+	limits := func(o *client.ConsumerOptions) {
+		o.MaxPerKey, o.MaxRate, o.RatePer = 2, 30, time.Minute
+		o.BackOff, o.BackOffMin = client.BackOffFixed, 10*time.Second
+	}
+	err := c.Work(ctx, "inference", "prompts", handle, limits)
+
+	must(t, err)
+	if r := group.Rules; r.MaxPerKey != 2 || r.MaxRate != 30 || r.RatePerMs != 60_000 || r.BackOffMinMs != 10_000 {
+		t.Errorf("the group has the rules %+v", r)
+	}
+}
+
 func TestLimitedRetriesEndWithTheFourthFailure(t *testing.T) {
 	ctx, stop, c := connect(t)
 	send(ctx, t, c, "orders", "tea")
@@ -127,7 +149,7 @@ func TestResultAndOutput(t *testing.T) {
 	var shown strings.Builder
 
 	end, err := c.Follow(ctx, client.JobRef{Topic: "prompts", ID: sent.ID}, func(chunk client.Chunk) error {
-		if chunk.Restarted { // a new attempt has started
+		if chunk.Restarted { // the output starts again, as after a failure
 			shown.Reset()
 		}
 		_, err := shown.Write(chunk.Data)
