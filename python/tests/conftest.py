@@ -186,6 +186,13 @@ def project(broker, tmp_path):
 
 
 @pytest.fixture(autouse=True)
+def branches_have_threads(request, monkeypatch):
+    """If an earlier test has set Django up, inline would run the branches of parallel one after another."""
+    if request.module.__name__.startswith("test_step"):
+        monkeypatch.setattr("leasemq._worker.djangohooks.is_set_up", lambda: False)
+
+
+@pytest.fixture(autouse=True)
 def no_outside_settings(monkeypatch):
     for name in list(os.environ):
         if name.startswith("LEASEMQ_") and name != "LEASEMQ_BINARY":

@@ -21,11 +21,6 @@ from leasemq.testing import inline
 with_and_without = pytest.mark.parametrize("restarts", [True, False])
 
 
-@pytest.fixture(autouse=True)
-def branches_have_threads(monkeypatch):
-    monkeypatch.setattr("leasemq._worker.djangohooks.is_set_up", lambda: False)  # another test may have set Django up
-
-
 @pytest.fixture
 def manual(monkeypatch):
     orders, *_, assigns, compensates = code_blocks("docs/steps.md", "python")

@@ -45,8 +45,6 @@ def world(request, tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("STEPS_EVENTS", str(tmp_path_factory.mktemp("events")))
         if request.param == "inline":
-            # If another test has set Django up, the branches of parallel would run one after another.
-            patch.setattr("leasemq._worker.djangohooks.is_set_up", lambda: False)
             with inline(app, raise_errors=False, restarts=False) as queue:  # the tests count the starts of a job
                 yield World(queue)
             return

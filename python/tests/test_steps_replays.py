@@ -52,7 +52,6 @@ def crashes(monkeypatch):
         return serve(self, line, children)
 
     monkeypatch.setattr(InlineSteps, "_serve", serve_or_crash)
-    monkeypatch.setattr("leasemq._worker.djangohooks.is_set_up", lambda: False)  # so that branches get threads
     random_jobs.happened.clear()
     return countdown
 
