@@ -192,7 +192,7 @@ func (ls *leases) change(o *Request) {
 		if x.Cause == protocol.CauseRenew && x.InvisibleMs > 0 {
 			ls.countRefusedRenewal(s.Group, &res, &t.receipt)
 		} else if x.Cause != protocol.CauseUnseen {
-			ls.stalls.markProgress(s.Slot, nowMs)
+			ls.stalls.MarkProgress(s.Slot, nowMs)
 		}
 		o.settled = append(o.settled, res)
 	}

@@ -25,7 +25,7 @@ func (ls *leases) checkpoint(o *Request) {
 	if !ok {
 		return
 	}
-	ls.stalls.markProgress(s.Slot, ls.NowMs())
+	ls.stalls.MarkProgress(s.Slot, ls.NowMs())
 	t := &o.tickets[0]
 	res, done := ls.checkTicket(t, &s)
 	if !done {

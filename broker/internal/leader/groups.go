@@ -168,7 +168,7 @@ func (ad *admin) changeRules(o *request.Request, r *protocol.GroupRequest, named
 func (ad *admin) replaceRules(g *heartbeat.Group, rules protocol.GroupRules, set protocol.RuleSet) {
 	old := g.Rules.GroupRules
 	ad.writeRules(codec.OpUpdate, g.ID, ad.State.Sessions.GroupName(g.ID), old, rules, g.Rules.InForce|set)
-	ad.stalls.rulesChanged(g.ID, &old, &rules)
+	ad.stalls.RulesChanged(g.ID, &old, &rules)
 	for _, slot := range ad.State.Leases.SubsOfGroup(g.ID) { // a cap may have been raised
 		ad.subs.markAllActive(slot)
 	}

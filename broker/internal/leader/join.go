@@ -110,5 +110,5 @@ func (x sharesLeader) RetryPull(sub uint32, queue uint16) { x.ld.subs.markActive
 
 func (x sharesLeader) Committed(session uint32, n uint64) {
 	x.ld.sessions.countAcked(session, n)
-	x.ld.stalls.markProgress(session, x.ld.NowMs())
+	x.ld.stalls.MarkProgress(session, x.ld.NowMs())
 }

@@ -45,6 +45,6 @@ func (ss *sessions) noteProgress(o *request.Request, r *protocol.ProgressRequest
 	for i := range r.Notes {
 		x := &r.Notes[i]
 		ss.progress.Add(heldMessage{r.Session, x.Token, x.Queue, x.Offset}, progressNote{nowMs - int64(x.AgoMs), x.Text})
-		ss.stalls.markProgress(s.Slot, nowMs-int64(x.AgoMs))
+		ss.stalls.MarkProgress(s.Slot, nowMs-int64(x.AgoMs))
 	}
 }

@@ -20,8 +20,8 @@ func (ld *Leader) Progress(
 
 // SessionWork returns how many messages a session has acked, and since when it is stalled, if it is.
 func (ld *Leader) SessionWork(slot uint32) (acked uint64, sinceMs int64, stalled bool) {
-	work := &ld.stalls.bySession[slot]
-	return ld.sessions.bySlot[slot].acked, work.sinceMs, work.stalledMs != 0
+	sinceMs, stalled = ld.stalls.StalledSince(slot)
+	return ld.sessions.bySlot[slot].acked, sinceMs, stalled
 }
 
 // MoveLeftMs returns how long the owner of an assigned queue may keep it, or 0 if the queue is not moving.

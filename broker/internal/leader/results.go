@@ -177,7 +177,7 @@ func (ls *leases) output(o *Request) {
 		if !done {
 			v := ls.State.Leases.CheckHeld(&t.receipt)
 			if res = ls.settleResult(&v); v.Apply {
-				ls.stalls.markProgress(s.Slot, ls.Lease.Now())
+				ls.stalls.MarkProgress(s.Slot, ls.Lease.Now())
 				a.Results[i] = ls.waits.AddOutput(&t.receipt, &r.Entries[i], o.Version)
 				continue
 			}

@@ -196,7 +196,7 @@ func (ss *sessions) add(s *heartbeat.Session, gate uint64, nowMs int64) {
 	ss.subs.sessionStarted(s.Slot)
 	ss.pops.sessionStarted(s.Slot)
 	ss.waiting.AddSession(s.Slot)
-	ss.stalls.sessionStarted(s, nowMs)
+	ss.stalls.SessionStarted(s, nowMs)
 }
 
 // countAcked counts n messages that the session in a slot has finished.
@@ -309,7 +309,7 @@ func (ss *sessions) endSession(id uint64, cause codec.EndCause) {
 	if cause == codec.EndExpired {
 		ss.Measures.Of(s.Group).SessionsExpired++
 	}
-	ss.stalls.sessionEnded(&s)
+	ss.stalls.SessionEnded(&s)
 	ss.Tasks.SessionEnded(id, nowMs)
 	ss.declarations.sessionEnded(&s, nowMs)
 	ss.bySlot[s.Slot].id, ss.bySlot[s.Slot].toldOn = 0, nil

@@ -29,7 +29,7 @@ func (ls *leases) step(o *Request) {
 	if !ok {
 		return
 	}
-	ls.stalls.markProgress(s.Slot, ls.NowMs())
+	ls.stalls.MarkProgress(s.Slot, ls.NowMs())
 	wasSuspect := ls.State.Leases.RunsAlone(s.Slot)
 	held := &o.tickets[0].receipt
 	g, _ := ls.State.Sessions.GroupByID(s.Group)

@@ -13,7 +13,71 @@ import (
 	"testing"
 )
 
-func TestOnlyASubjectChangesItsState(t *testing.T) {
+// embeddingParts lists the types that embed *Leader, and so are one object with it. The list may only shrink. Give a new
+// subject a package of its own, with an interface for what it needs, as waitlist and stalls have.
+var embeddingParts = []string{
+	"admin", "declarations", "encoder", "leases", "planner", "pops", "sessions", "subscriptions", "ticker",
+	"topicClaims", "unsentAnswers",
+}
+
+func TestNoFurtherTypeEmbedsTheLeader(t *testing.T) {
+	found := embeddersOfLeader(parsePackage(t))
+	for _, name := range found {
+		if !slices.Contains(embeddingParts, name) {
+			t.Errorf("%s embeds the leader; give it a package and an interface, as stalls has", name)
+		}
+	}
+	for _, name := range embeddingParts {
+		if !slices.Contains(found, name) {
+			t.Errorf("%s no longer embeds the leader; remove it from embeddingParts", name)
+		}
+	}
+}
+
+func TestEveryKindOfEmbeddingIsFound(t *testing.T) {
+	const source = `package leader
+type Leader struct{ n int }
+type first struct { *Leader }
+type later struct { n int; *Leader }
+type indirect struct { *first }
+type alias = Leader
+type aliased struct { *alias }
+type adapter struct { ld *Leader }`
+	fset := token.NewFileSet()
+	file, err := parser.ParseFile(fset, "example.go", source, parser.SkipObjectResolution)
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, want := embeddersOfLeader(fset, []*ast.File{file}), []string{"aliased", "first", "indirect", "later"}
+	if !slices.Equal(got, want) {
+		t.Errorf("found %v, want %v", got, want)
+	}
+}
+
+// embeddersOfLeader returns the sorted names of the types that embed Leader, directly or through another type.
+func embeddersOfLeader(fset *token.FileSet, files []*ast.File) (names []string) {
+	pkg, _ := (&types.Config{Error: func(error) {}}).Check("leader", fset, files, nil)
+	for _, name := range pkg.Scope().Names() {
+		if x, ok := pkg.Scope().Lookup(name).(*types.TypeName); ok && embedsLeader(x.Type()) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+func embedsLeader(x types.Type) bool {
+	s, ok := x.Underlying().(*types.Struct)
+	return ok && slices.ContainsFunc(slices.Collect(s.Fields()), func(f *types.Var) bool {
+		inner := types.Unalias(f.Type())
+		if p, ok := inner.(*types.Pointer); ok {
+			inner = types.Unalias(p.Elem())
+		}
+		return f.Embedded() && (localName(inner) == "Leader" || embedsLeader(inner))
+	})
+}
+
+// parsePackage parses the files of this package, without its tests.
+func parsePackage(t *testing.T) (*token.FileSet, []*ast.File) {
 	paths, err := filepath.Glob("*.go")
 	if err != nil {
 		t.Fatal(err)
@@ -30,6 +94,11 @@ func TestOnlyASubjectChangesItsState(t *testing.T) {
 		}
 		files = append(files, file)
 	}
+	return fset, files
+}
+
+func TestOnlyASubjectChangesItsState(t *testing.T) {
+	fset, files := parsePackage(t)
 	o := findOwners(fset, files)
 	if got := o.owners["subState"]; got != "subscriptions" {
 		t.Fatalf("the owner of subState is %q, want subscriptions", got)

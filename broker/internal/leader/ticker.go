@@ -208,7 +208,7 @@ func (tk *ticker) runTimers(nowMs int64, first bool) (more bool) {
 	more = tk.keys.Expire(nowMs) || more
 	more = tk.sessions.watchSessions(nowMs) || more
 	tk.shares.TakeOverdueQueues(nowMs)
-	more = tk.stalls.tick(nowMs) || more
+	more = tk.stalls.Tick(nowMs, expireSlice, node.EntriesPerHold) || more
 	more = tk.declarations.tick(nowMs) || more
 	more = tk.waiting.Expire(nowMs, expireSlice) || more
 	more = tk.waits.Tick(nowMs) || more

@@ -241,7 +241,7 @@ func (ua *unsentAnswers) send(w *Pop, frame []byte) (withdrawn []undeliverableRo
 		}
 		putLeaseTerms(frame, i, rules, &got, nowMs)
 	}
-	ua.stalls.markProgress(a.sessSlot, nowMs) // the consumer's time with these leases begins now
+	ua.stalls.MarkProgress(a.sessSlot, nowMs) // the consumer's time with these leases begins now
 	ua.remove(w)
 	return nil
 }
