@@ -17,6 +17,8 @@ const (
 )
 
 // Join adds a session to those that share the queues of a topic.
+//
+//wire:record
 type Join struct {
 	Session uint64
 	Topic   uint32
@@ -33,73 +35,24 @@ type QueueOwner struct {
 const QueueOwnerBytes = 18
 
 // Assign assigns queues of a topic to sessions of a group.
+//
+//wire:record
 type Assign struct {
 	Group, Topic uint32
 	Queues       []QueueOwner
 }
 
 // Commit records that a group has finished all messages below the given offset of each listed queue.
+//
+//wire:record
 type Commit struct {
 	Sub    uint32
 	Queues []NewStart
 }
 
-func (r *Join) Append(dst []byte) []byte {
-	return le.AppendUint32(le.AppendUint64(dst, r.Session), r.Topic)
-}
-
-func (r *Join) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Session, r.Topic = f.u64(), f.u32()
-	return f.end()
-}
-
-func (r *Assign) Append(dst []byte) []byte {
-	dst = le.AppendUint32(le.AppendUint32(dst, r.Group), r.Topic)
-	dst = le.AppendUint32(dst, uint32(len(r.Queues)))
-	for _, q := range r.Queues {
-		dst = le.AppendUint64(le.AppendUint64(le.AppendUint16(dst, q.Queue), q.Session), q.Claim)
-	}
-	return dst
-}
-
-func (r *Assign) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Group, r.Topic = f.u32(), f.u32()
-	r.Queues = r.Queues[:0]
-	for n := f.count(QueueOwnerBytes); n > 0; n-- {
-		r.Queues = append(r.Queues, QueueOwner{f.u16(), f.u64(), f.u64()})
-	}
-	return f.end()
-}
-
-func (r *Commit) Append(dst []byte) []byte {
-	dst = le.AppendUint32(le.AppendUint32(dst, r.Sub), uint32(len(r.Queues)))
-	for _, q := range r.Queues {
-		dst = le.AppendUint64(le.AppendUint16(dst, q.Queue), q.Next)
-	}
-	return dst
-}
-
-func (r *Commit) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Sub = f.u32()
-	r.Queues = r.Queues[:0]
-	for n := f.count(NewStartBytes); n > 0; n-- {
-		r.Queues = append(r.Queues, NewStart{f.u16(), f.u64()})
-	}
-	return f.end()
-}
-
 // MemberRow is one of the sessions that share the topic of the preceding RowShare.
+//
+//wire:record
 type MemberRow struct {
 	Session uint64
-}
-
-func (r *MemberRow) Append(dst []byte) []byte { return le.AppendUint64(dst, r.Session) }
-
-func (r *MemberRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Session = f.u64()
-	return f.end()
 }

@@ -7,19 +7,11 @@ const TypeBackup Type = 44
 const RowBackup RowKind = 44
 
 // Backup is the payload of a BACKUP record.
+//
+//wire:record
 type Backup struct {
 	AtMs uint64 // the wall clock when the backup ended, in ms since 1970
 }
 
 // Type returns TypeBackup.
 func (*Backup) Type() Type { return TypeBackup }
-
-// Append appends the payload to dst.
-func (r *Backup) Append(dst []byte) []byte { return le.AppendUint64(dst, r.AtMs) }
-
-// Decode reads a payload. It fails if the payload has the wrong length.
-func (r *Backup) Decode(b []byte) error {
-	f := fields{b: b}
-	r.AtMs = f.u64()
-	return f.end()
-}

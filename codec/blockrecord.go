@@ -191,19 +191,9 @@ func (r *BlockRecord) seal(record []byte, i int) {
 const RowMemberCopy RowKind = 152
 
 // MemberCopyRow is a CopyRow for a copy that is a member of a block.
+//
+//wire:record Flags CopyRow
 type MemberCopyRow struct {
 	CopyRow
 	Flags uint32 // of its index entry
-}
-
-// Append adds the row to dst.
-func (r *MemberCopyRow) Append(dst []byte) []byte {
-	return r.CopyRow.Append(le.AppendUint32(dst, r.Flags))
-}
-
-// Decode reads a row. It fails if the row has the wrong length.
-func (r *MemberCopyRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Flags = f.u32()
-	return r.CopyRow.Decode(f.b)
 }

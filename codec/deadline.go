@@ -10,6 +10,8 @@ const RowJobDeadline RowKind = 67
 
 // JobDeadlineRow holds the start deadline of the message that has a unique key, on a topic whose keys are unique until
 // started or ended.
+//
+//wire:record
 type JobDeadlineRow struct {
 	Topic uint32
 	Hash  [2]uint64
@@ -30,19 +32,6 @@ func (d StartDeadline) MissedAt(ms, aheadMs int64) bool {
 		ms += aheadMs
 	}
 	return d.WithinMs != 0 && ms-d.FromMs > d.WithinMs
-}
-
-// Append adds the row to dst.
-func (r *JobDeadlineRow) Append(dst []byte) []byte {
-	dst = le.AppendUint64(le.AppendUint64(le.AppendUint32(dst, r.Topic), r.Hash[0]), r.Hash[1])
-	return append(le.AppendUint64(le.AppendUint64(dst, uint64(r.FromMs)), uint64(r.WithinMs)), boolByte(r.Calendar))
-}
-
-// Decode reads a row. It fails if the row has the wrong length.
-func (r *JobDeadlineRow) Decode(b []byte) error {
-	f := fields{b: b}
-	*r = JobDeadlineRow{f.u32(), [2]uint64{f.u64(), f.u64()}, StartDeadline{f.i64(), f.i64(), f.bool()}}
-	return f.end()
 }
 
 // DueTick returns the tick, in ms since 1970, from which the start deadline of a schedule's message counts. ok is false

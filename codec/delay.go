@@ -160,6 +160,8 @@ type FireEntry struct {
 }
 
 // Fire makes delayed messages visible, or drops them.
+//
+//wire:record
 type Fire struct {
 	Previous uint64 // position of the previous FIRE record, or 0
 	Runs     []FireRun
@@ -171,48 +173,6 @@ const (
 	FireEntryBytes = 48
 	FireRunBytes   = 20
 )
-
-func (r *Fire) Append(dst []byte) []byte {
-	dst = le.AppendUint64(dst, r.Previous)
-	dst = le.AppendUint32(dst, uint32(len(r.Runs)))
-	for i := range r.Runs {
-		x := &r.Runs[i]
-		dst = le.AppendUint32(dst, x.Topic)
-		dst = le.AppendUint16(dst, x.Queue)
-		dst = append(dst, byte(x.Kind), boolByte(x.Dropped))
-		dst = le.AppendUint32(dst, x.Count)
-		dst = le.AppendUint64(dst, x.Offset)
-	}
-	dst = le.AppendUint32(dst, uint32(len(r.Entries)))
-	for i := range r.Entries {
-		x := &r.Entries[i]
-		dst = le.AppendUint64(dst, x.Number)
-		dst = le.AppendUint64(dst, uint64(x.DueMs))
-		dst = le.AppendUint64(dst, x.Position)
-		dst = le.AppendUint64(dst, x.TagHash)
-		dst = le.AppendUint64(dst, x.OrderHash)
-		dst = le.AppendUint32(dst, x.Size)
-		dst = le.AppendUint32(dst, x.Mark)
-	}
-	return dst
-}
-
-func (r *Fire) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Previous = f.u64()
-	r.Runs, r.Entries = r.Runs[:0], r.Entries[:0]
-	for n := f.count(FireRunBytes); n > 0; n-- {
-		r.Runs = append(r.Runs, FireRun{
-			Topic: f.u32(), Queue: f.u16(), Kind: DelayKind(f.u8()), Dropped: f.bool(), Count: f.u32(), Offset: f.u64(),
-		})
-	}
-	for n := f.count(FireEntryBytes); n > 0; n-- {
-		r.Entries = append(r.Entries, FireEntry{
-			Number: f.u64(), DueMs: f.i64(), Position: f.u64(), TagHash: f.u64(), OrderHash: f.u64(), Size: f.u32(), Mark: f.u32(),
-		})
-	}
-	return f.end()
-}
 
 // Each calls do for each run and its entries, until do returns false. It returns an error if the counts of the runs do
 // not add up to the number of entries.
@@ -235,6 +195,8 @@ func (r *Fire) Each(do func(run *FireRun, entries []FireEntry) bool) error {
 }
 
 // Recall withdraws a delayed message before it is due.
+//
+//wire:record
 type Recall struct {
 	Number   uint64
 	Position uint64 // position of the DELAYED record
@@ -243,20 +205,4 @@ type Recall struct {
 	// UniqueKey is the hash of the unique key that the recall frees. It is zero if the message has no such key, or if
 	// the key was already free.
 	UniqueKey [2]uint64
-}
-
-func (r *Recall) Append(dst []byte) []byte {
-	dst = le.AppendUint64(dst, r.Number)
-	dst = le.AppendUint64(dst, r.Position)
-	dst = le.AppendUint32(dst, r.Size)
-	dst = le.AppendUint32(dst, r.Topic)
-	dst = le.AppendUint64(dst, r.UniqueKey[0])
-	return le.AppendUint64(dst, r.UniqueKey[1])
-}
-
-func (r *Recall) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Number, r.Position, r.Size, r.Topic = f.u64(), f.u64(), f.u32(), f.u32()
-	r.UniqueKey = [2]uint64{f.u64(), f.u64()}
-	return f.end()
 }

@@ -27,23 +27,8 @@ type EndingMark struct {
 }
 
 // EndingsRow records the endings of a subscription's messages that were not acked.
+//
+//wire:record
 type EndingsRow struct {
 	Marks []EndingMark
-}
-
-func (r *EndingsRow) Append(dst []byte) []byte {
-	dst = le.AppendUint32(dst, uint32(len(r.Marks)))
-	for _, m := range r.Marks {
-		dst = le.AppendUint64(append(le.AppendUint16(dst, m.Queue), byte(m.Kind)), m.Offset)
-	}
-	return dst
-}
-
-func (r *EndingsRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Marks = r.Marks[:0]
-	for n := f.count(11); n > 0; n-- {
-		r.Marks = append(r.Marks, EndingMark{f.u16(), MarkKind(f.u8()), f.u64()})
-	}
-	return f.end()
 }

@@ -3,6 +3,7 @@ package codec
 import (
 	"encoding/binary"
 	"errors"
+	"slices"
 )
 
 // ErrFields is wrapped by the errors for a record or row whose checksum is correct but whose fields are malformed.
@@ -73,6 +74,9 @@ type Long []byte
 // long reads a byte string of up to 65,535 bytes. The result points into the record.
 func (f *fields) long() Long { return f.take(int(f.u16())) }
 
+// blob reads a byte string with a u32 length. The result points into the record.
+func (f *fields) blob() Blob { return f.take(f.count(1)) }
+
 // count reads the length of a list whose entries take at least size bytes each. It sets bad and returns 0 if the
 // remaining bytes cannot hold that many.
 func (f *fields) count(size int) int {
@@ -92,7 +96,18 @@ func (f *fields) end() error {
 	return nil
 }
 
+// resize returns a list of n entries in the memory of s, if they fit. The caller must overwrite them.
+func resize[T any](s []T, n int) []T { return slices.Grow(s[:0], n)[:n] }
+
 var le = binary.LittleEndian
+
+// extend lengthens dst by n bytes, and returns the whole slice and the added part.
+func extend(dst []byte, n int) (whole, added []byte) {
+	if cap(dst)-len(dst) < n {
+		dst = slices.Grow(dst, n)
+	}
+	return dst[:len(dst)+n], dst[len(dst):][:n]
+}
 
 // appendShort appends a byte string of up to 255 bytes. It panics on a longer one, which would make the record
 // unreadable, so callers must check the length.
@@ -111,3 +126,6 @@ func appendLong(dst, s []byte) []byte {
 	}
 	return append(le.AppendUint16(dst, uint16(len(s))), s...)
 }
+
+// appendBlob appends a byte string with a u32 length.
+func appendBlob(dst, s []byte) []byte { return append(le.AppendUint32(dst, uint32(len(s))), s...) }

@@ -16,19 +16,11 @@ const TypeFormat Type = 7
 const RowFormat RowKind = 66
 
 // Format is the payload of a FORMAT record.
+//
+//wire:record
 type Format struct {
 	Version uint32
 }
 
 // Type returns TypeFormat.
 func (*Format) Type() Type { return TypeFormat }
-
-// Append appends the payload to dst.
-func (r *Format) Append(dst []byte) []byte { return le.AppendUint32(dst, r.Version) }
-
-// Decode reads a payload. It fails if the payload has the wrong length.
-func (r *Format) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Version = f.u32()
-	return f.end()
-}

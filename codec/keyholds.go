@@ -35,29 +35,10 @@ type KeyHold struct {
 }
 
 // KeyHolds is a list of holds. Each one replaces an earlier hold of the same lease.
+//
+//wire:record
 type KeyHolds struct {
 	Holds []KeyHold
-}
-
-// Append adds the payload to dst.
-func (r *KeyHolds) Append(dst []byte) []byte {
-	dst = le.AppendUint32(dst, uint32(len(r.Holds)))
-	for _, h := range r.Holds {
-		dst = le.AppendUint64(le.AppendUint64(dst, h.Session), h.Token)
-		dst = le.AppendUint64(le.AppendUint16(dst, h.Queue), h.Offset)
-		dst = le.AppendUint64(le.AppendUint64(le.AppendUint32(dst, h.Group), h.Key), uint64(h.UntilMs))
-	}
-	return dst
-}
-
-// Decode reads a payload. It fails if the payload is truncated or too long.
-func (r *KeyHolds) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Holds = r.Holds[:0]
-	for n := f.count(KeyHoldBytes); n > 0; n-- {
-		r.Holds = append(r.Holds, KeyHold{f.u64(), f.u64(), f.u16(), f.u64(), f.u32(), f.u64(), f.i64()})
-	}
-	return f.end()
 }
 
 // MaxRunningFormat is the first format in which a group can limit all of its running jobs. The holds of such a group
@@ -74,28 +55,10 @@ type LeaseKey struct {
 
 // LeaseKeys names the keys of messages whose grant did not: a crash lost that grant, or it is older than the first key
 // rule of the group.
+//
+//wire:record
 type LeaseKeys struct {
 	Messages []LeaseKey
-}
-
-// Append adds the payload to dst.
-func (r *LeaseKeys) Append(dst []byte) []byte {
-	dst = le.AppendUint32(dst, uint32(len(r.Messages)))
-	for _, m := range r.Messages {
-		dst = le.AppendUint16(le.AppendUint32(dst, m.Sub), m.Queue)
-		dst = le.AppendUint64(le.AppendUint64(dst, m.Offset), m.Key)
-	}
-	return dst
-}
-
-// Decode reads a payload. It fails if the payload is truncated or too long.
-func (r *LeaseKeys) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Messages = r.Messages[:0]
-	for n := f.count(LeaseKeyBytes); n > 0; n-- {
-		r.Messages = append(r.Messages, LeaseKey{f.u32(), f.u16(), f.u64(), f.u64()})
-	}
-	return f.end()
 }
 
 // Type returns TypeKeyHolds.

@@ -33,6 +33,8 @@ func (k RunKind) HasKeys() bool {
 }
 
 // KeyLimit sets (OpUpdate) or deletes (OpDelete) the limits of one key in a group. They override the group's limits.
+//
+//wire:record
 type KeyLimit struct {
 	Op        Op
 	Group     uint32
@@ -41,43 +43,13 @@ type KeyLimit struct {
 	Key       []byte
 }
 
-func (r *KeyLimit) Append(dst []byte) []byte {
-	dst = le.AppendUint32(append(dst, byte(r.Op)), r.Group)
-	dst = le.AppendUint32(le.AppendUint32(dst, r.Running), r.PerSecond)
-	return appendShort(dst, r.Key)
-}
-
-func (r *KeyLimit) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Op, r.Group, r.Running, r.PerSecond, r.Key = Op(f.u8()), f.u32(), f.u32(), f.u32(), f.short()
-	return f.end()
-}
-
 // GrantByKey is a Grant that also names the order keys of its messages.
+//
+//wire:record
 type GrantByKey struct {
 	Grant
 	AtMs int64    // when the messages start, on the lease clock; more precise than the record's header
 	Keys []uint64 // one key hash (0 for no key) for each offset of each run whose kind HasKeys
-}
-
-func (r *GrantByKey) Append(dst []byte) []byte {
-	dst = le.AppendUint64(r.Grant.Append(dst), uint64(r.AtMs))
-	dst = le.AppendUint32(dst, uint32(len(r.Keys)))
-	for _, key := range r.Keys {
-		dst = le.AppendUint64(dst, key)
-	}
-	return dst
-}
-
-func (r *GrantByKey) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Grant.decode(&f)
-	r.AtMs = f.i64()
-	r.Keys = r.Keys[:0]
-	for n := f.count(8); n > 0; n-- {
-		r.Keys = append(r.Keys, f.u64())
-	}
-	return f.end()
 }
 
 // KeyedMessage is the offset of a message and the hash of its order key.
@@ -87,42 +59,19 @@ type KeyedMessage struct{ Offset, Key uint64 }
 const MaxKeysRow = 4000
 
 // KeysRow lists messages of a cursor with their keys.
+//
+//wire:record
 type KeysRow struct {
 	Messages []KeyedMessage
-}
-
-func (r *KeysRow) Append(dst []byte) []byte {
-	dst = le.AppendUint32(dst, uint32(len(r.Messages)))
-	for _, m := range r.Messages {
-		dst = le.AppendUint64(le.AppendUint64(dst, m.Offset), m.Key)
-	}
-	return dst
-}
-
-func (r *KeysRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Messages = r.Messages[:0]
-	for n := f.count(16); n > 0; n-- {
-		r.Messages = append(r.Messages, KeyedMessage{f.u64(), f.u64()})
-	}
-	return f.end()
 }
 
 // KeyStartRow holds the earliest time at which a key of a group may start its next message. That is its newest start
 // plus the interval that its rate limit implies. From format version 7 on, Key 0 stands for the whole group and its max
 // rate.
+//
+//wire:record
 type KeyStartRow struct {
 	Group  uint32
 	Key    uint64
 	NextUs int64 // lease clock, in µs
-}
-
-func (r *KeyStartRow) Append(dst []byte) []byte {
-	return le.AppendUint64(le.AppendUint64(le.AppendUint32(dst, r.Group), r.Key), uint64(r.NextUs))
-}
-
-func (r *KeyStartRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Group, r.Key, r.NextUs = f.u32(), f.u64(), f.i64()
-	return f.end()
 }

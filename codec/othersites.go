@@ -7,6 +7,8 @@ const TypeOtherSites Type = 121
 const RowOtherSites RowKind = 121
 
 // OtherSites is the payload of an OTHER_SITES record. Package sites explains the fields.
+//
+//wire:record
 type OtherSites struct {
 	StoppedAtMs uint64
 	StoppedBy   []byte
@@ -22,23 +24,3 @@ type SiteAddress struct {
 
 // Type returns TypeOtherSites.
 func (*OtherSites) Type() Type { return TypeOtherSites }
-
-// Append appends the payload to dst.
-func (r *OtherSites) Append(dst []byte) []byte {
-	dst = appendShort(le.AppendUint64(dst, r.StoppedAtMs), r.StoppedBy)
-	dst = le.AppendUint32(dst, uint32(len(r.Earlier)))
-	for _, x := range r.Earlier {
-		dst = appendShort(appendShort(append(dst, boolByte(x.TLS)), x.Addr), x.ServerName)
-	}
-	return dst
-}
-
-// Decode reads a payload. It fails if the payload has the wrong length. Byte strings point into b.
-func (r *OtherSites) Decode(b []byte) error {
-	f := fields{b: b}
-	r.StoppedAtMs, r.StoppedBy, r.Earlier = f.u64(), f.short(), r.Earlier[:0]
-	for range f.count(3) {
-		r.Earlier = append(r.Earlier, SiteAddress{f.bool(), f.short(), f.short()})
-	}
-	return f.end()
-}

@@ -25,22 +25,11 @@ func CutReplace(payload []byte) (stored []byte, found bool) {
 const RowKeyRecord RowKind = 70
 
 // KeyRecordRow locates the DELAYED record of a message that holds a unique key, so that a send can replace it.
+//
+//wire:record
 type KeyRecordRow struct {
 	Number   uint64
 	Position uint64
 	Size     uint32 // in bytes
 	Pinned   bool   // the message was sent with Message.Replace, so its key must be kept while it is delayed
-}
-
-// Append adds the row to dst.
-func (r *KeyRecordRow) Append(dst []byte) []byte {
-	dst = le.AppendUint64(le.AppendUint64(dst, r.Number), r.Position)
-	return append(le.AppendUint32(dst, r.Size), boolByte(r.Pinned))
-}
-
-// Decode reads a row. It fails if the row has the wrong length.
-func (r *KeyRecordRow) Decode(b []byte) error {
-	f := fields{b: b}
-	*r = KeyRecordRow{f.u64(), f.u64(), f.u32(), f.bool()}
-	return f.end()
 }

@@ -56,44 +56,17 @@ func (r *Reset) Decode(b []byte) error {
 
 // Filter replaces the tag filter of a subscription with a sorted list of tag hashes. An empty list accepts every
 // message.
+//
+//wire:record Sub Filter:max=MaxFilterTags
 type Filter struct {
 	Sub    uint32
 	Filter []uint64
 }
 
-func (r *Filter) Append(dst []byte) []byte {
-	dst = le.AppendUint32(le.AppendUint32(dst, r.Sub), uint32(len(r.Filter)))
-	for _, hash := range r.Filter {
-		dst = le.AppendUint64(dst, hash)
-	}
-	return dst
-}
-
-func (r *Filter) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Sub = f.u32()
-	r.Filter = r.Filter[:0]
-	for n := f.count(8); n > 0; n-- {
-		r.Filter = append(r.Filter, f.u64())
-	}
-	if len(r.Filter) > MaxFilterTags {
-		f.bad = true
-	}
-	return f.end()
-}
-
 // ResetRow holds what a cursor remembers about its latest reset.
+//
+//wire:record
 type ResetRow struct {
 	Token uint64 // receipts with this token or a lower one are invalid
 	Kept  uint64 // number of dead letters and ready copies below the new start that the reset kept
-}
-
-func (r *ResetRow) Append(dst []byte) []byte {
-	return le.AppendUint64(le.AppendUint64(dst, r.Token), r.Kept)
-}
-
-func (r *ResetRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Token, r.Kept = f.u64(), f.u64()
-	return f.end()
 }

@@ -55,6 +55,8 @@ const (
 const MaxRowBytes = 1<<16 - 1
 
 // StateRow holds the global counters of the state.
+//
+//wire:record
 type StateRow struct {
 	LogStart    uint64 // the log below this position may have been deleted
 	NextTopic   uint32
@@ -63,44 +65,22 @@ type StateRow struct {
 	LastSession uint64
 }
 
-func (r *StateRow) Append(dst []byte) []byte {
-	dst = le.AppendUint64(dst, r.LogStart)
-	dst = le.AppendUint32(dst, r.NextTopic)
-	dst = le.AppendUint32(dst, r.NextGroup)
-	dst = le.AppendUint32(dst, r.NextSub)
-	return le.AppendUint64(dst, r.LastSession)
-}
-
-func (r *StateRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.LogStart, r.NextTopic, r.NextGroup, r.NextSub, r.LastSession = f.u64(), f.u32(), f.u32(), f.u32(), f.u64()
-	return f.end()
-}
-
 // EpochRow describes one epoch. Start is the position of its EPOCH record, and Number is its highest known GRANT
 // number.
+//
+//wire:record
 type EpochRow struct {
 	Epoch  uint32
 	Number uint32
 	Start  uint64
 }
 
-func (r *EpochRow) Append(dst []byte) []byte {
-	dst = le.AppendUint32(dst, r.Epoch)
-	dst = le.AppendUint32(dst, r.Number)
-	return le.AppendUint64(dst, r.Start)
-}
-
-func (r *EpochRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Epoch, r.Number, r.Start = f.u32(), f.u32(), f.u64()
-	return f.end()
-}
-
 // QueueRange is the range [Begin, Next) of the offsets that a queue stores.
 type QueueRange struct{ Begin, Next uint64 }
 
 // TopicRow is one topic.
+//
+//wire:record
 type TopicRow struct {
 	ID          uint32
 	UniqueKeyMs uint32
@@ -108,29 +88,9 @@ type TopicRow struct {
 	Queues      []QueueRange
 }
 
-func (r *TopicRow) Append(dst []byte) []byte {
-	dst = le.AppendUint32(dst, r.ID)
-	dst = le.AppendUint32(dst, r.UniqueKeyMs)
-	dst = appendShort(dst, r.Name)
-	dst = le.AppendUint32(dst, uint32(len(r.Queues)))
-	for _, q := range r.Queues {
-		dst = le.AppendUint64(dst, q.Begin)
-		dst = le.AppendUint64(dst, q.Next)
-	}
-	return dst
-}
-
-func (r *TopicRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.ID, r.UniqueKeyMs, r.Name = f.u32(), f.u32(), f.short()
-	r.Queues = r.Queues[:0]
-	for n := f.count(16); n > 0; n-- {
-		r.Queues = append(r.Queues, QueueRange{f.u64(), f.u64()})
-	}
-	return f.end()
-}
-
 // CopyRow locates the newest copy of a message that was copied forward.
+//
+//wire:record
 type CopyRow struct {
 	Topic     uint32
 	Queue     uint16
@@ -141,25 +101,10 @@ type CopyRow struct {
 	OrderHash uint64
 }
 
-func (r *CopyRow) Append(dst []byte) []byte {
-	dst = le.AppendUint32(dst, r.Topic)
-	dst = le.AppendUint16(dst, r.Queue)
-	dst = le.AppendUint64(dst, r.Offset)
-	dst = le.AppendUint64(dst, r.Position)
-	dst = le.AppendUint32(dst, r.Size)
-	dst = le.AppendUint64(dst, r.TagHash)
-	return le.AppendUint64(dst, r.OrderHash)
-}
-
-func (r *CopyRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Topic, r.Queue, r.Offset, r.Position, r.Size = f.u32(), f.u16(), f.u64(), f.u64(), f.u32()
-	r.TagHash, r.OrderHash = f.u64(), f.u64()
-	return f.end()
-}
-
 // GroupRow is one group, in format version 1. IdleMs is the record time (Header.WallMs) at which the group was created,
 // its last session ended, or its dead letters were retried, whichever is latest. It is 0 while the group has a session.
+//
+//wire:record
 type GroupRow struct {
 	ID      uint32
 	Version uint64
@@ -168,41 +113,17 @@ type GroupRow struct {
 	Name    []byte
 }
 
-func (r *GroupRow) Append(dst []byte) []byte {
-	dst = le.AppendUint32(dst, r.ID)
-	dst = le.AppendUint64(dst, r.Version)
-	dst = le.AppendUint64(dst, uint64(r.IdleMs))
-	dst = r.Rules.append(dst)
-	return appendShort(dst, r.Name)
-}
-
-func (r *GroupRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.ID, r.Version, r.IdleMs = f.u32(), f.u64(), f.i64()
-	r.Rules = f.rules()
-	r.Name = f.short()
-	return f.end()
-}
-
 // FormerTopicRow names a deleted topic that a group was bound to.
+//
+//wire:record
 type FormerTopicRow struct {
 	Group uint32
 	Name  []byte
 }
 
-// Append adds the row to dst.
-func (r *FormerTopicRow) Append(dst []byte) []byte {
-	return appendShort(le.AppendUint32(dst, r.Group), r.Name)
-}
-
-// Decode reads a row, and returns an error if it is malformed.
-func (r *FormerTopicRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Group, r.Name = f.u32(), f.short()
-	return f.end()
-}
-
 // SessionRow is one session, which is either live or has ended and is still remembered.
+//
+//wire:record
 type SessionRow struct {
 	ID          uint64
 	Group       uint32
@@ -216,29 +137,10 @@ type SessionRow struct {
 	ClientInfo  []byte
 }
 
-func (r *SessionRow) Append(dst []byte) []byte {
-	dst = le.AppendUint64(dst, r.ID)
-	dst = le.AppendUint32(dst, r.Group)
-	dst = append(dst, boolByte(r.Ended), byte(r.Cause))
-	dst = le.AppendUint64(dst, uint64(r.EndedMs))
-	dst = append(dst, r.Nonce[:]...)
-	dst = le.AppendUint32(dst, r.HeartbeatMs)
-	dst = le.AppendUint32(dst, r.TimeoutMs)
-	dst = appendShort(dst, r.ConsumerID)
-	return appendShort(dst, r.ClientInfo)
-}
-
-func (r *SessionRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.ID, r.Group, r.Ended, r.Cause, r.EndedMs = f.u64(), f.u32(), f.bool(), EndCause(f.u8()), f.i64()
-	copy(r.Nonce[:], f.take(16))
-	r.HeartbeatMs, r.TimeoutMs = f.u32(), f.u32()
-	r.ConsumerID, r.ClientInfo = f.short(), f.short()
-	return f.end()
-}
-
 // SubscriptionRow is one subscription. HorizonMs is the time of the newest tombstone that was evicted, or -1 if none
 // was.
+//
+//wire:record Sub Group Topic HorizonMs Filter:max=MaxFilterTags
 type SubscriptionRow struct {
 	Sub       uint32
 	Group     uint32
@@ -247,33 +149,10 @@ type SubscriptionRow struct {
 	Filter    []uint64
 }
 
-func (r *SubscriptionRow) Append(dst []byte) []byte {
-	dst = le.AppendUint32(dst, r.Sub)
-	dst = le.AppendUint32(dst, r.Group)
-	dst = le.AppendUint32(dst, r.Topic)
-	dst = le.AppendUint64(dst, uint64(r.HorizonMs))
-	dst = le.AppendUint32(dst, uint32(len(r.Filter)))
-	for _, v := range r.Filter {
-		dst = le.AppendUint64(dst, v)
-	}
-	return dst
-}
-
-func (r *SubscriptionRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Sub, r.Group, r.Topic, r.HorizonMs = f.u32(), f.u32(), f.u32(), f.i64()
-	r.Filter = r.Filter[:0]
-	for n := f.count(8); n > 0; n-- {
-		r.Filter = append(r.Filter, f.u64())
-	}
-	if len(r.Filter) > MaxFilterTags {
-		f.bad = true
-	}
-	return f.end()
-}
-
 // CursorRow is the position of a subscription in one queue, and counts the outcomes of the messages below it. Settled
 // counts the finished ones.
+//
+//wire:record
 type CursorRow struct {
 	Queue      uint16
 	Start      uint64
@@ -284,23 +163,10 @@ type CursorRow struct {
 	Dropped    uint64
 }
 
-func (r *CursorRow) Append(dst []byte) []byte {
-	dst = le.AppendUint16(dst, r.Queue)
-	for _, v := range [...]uint64{r.Start, r.Next, r.Settled, r.Skipped, r.Unreadable, r.Dropped} {
-		dst = le.AppendUint64(dst, v)
-	}
-	return dst
-}
-
-func (r *CursorRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Queue = f.u16()
-	r.Start, r.Next, r.Settled, r.Skipped, r.Unreadable, r.Dropped = f.u64(), f.u64(), f.u64(), f.u64(), f.u64(), f.u64()
-	return f.end()
-}
-
 // MessageRow is one message that a subscription tracks individually. Package lease defines the values of State and
 // Ending. Session is the holder of the lease, or 0 if there is none.
+//
+//wire:record
 type MessageRow struct {
 	Offset   uint64
 	Token    uint64
@@ -317,26 +183,6 @@ type MessageRow struct {
 	Ending   uint8
 }
 
-func (r *MessageRow) Append(dst []byte) []byte {
-	dst = le.AppendUint64(dst, r.Offset)
-	dst = le.AppendUint64(dst, r.Token)
-	dst = le.AppendUint64(dst, uint64(r.AtMs))
-	dst = le.AppendUint64(dst, uint64(r.SinceMs))
-	dst = le.AppendUint64(dst, r.Session)
-	dst = le.AppendUint16(dst, r.Attempts)
-	dst = le.AppendUint16(dst, r.Ordinal)
-	dst = le.AppendUint16(dst, r.Renewals)
-	return append(dst, r.Failures, r.Expiries, r.Losses, r.State, r.Ending)
-}
-
-func (r *MessageRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Offset, r.Token, r.AtMs, r.SinceMs, r.Session = f.u64(), f.u64(), f.i64(), f.i64(), f.u64()
-	r.Attempts, r.Ordinal, r.Renewals = f.u16(), f.u16(), f.u16()
-	r.Failures, r.Expiries, r.Losses, r.State, r.Ending = f.u8(), f.u8(), f.u8(), f.u8(), f.u8()
-	return f.end()
-}
-
 // QueueOffset identifies a message within a topic.
 type QueueOffset struct {
 	Queue  uint16
@@ -348,26 +194,10 @@ const MaxMemoryRow = 4096
 
 // MemoryRow is a part of a list of messages. With the kind RowMemory, it lists a subscription's tombstones, oldest
 // first, each of which also has a MessageRow. Rows of the kinds RowReady and RowShortened have the same layout.
+//
+//wire:record
 type MemoryRow struct {
 	Messages []QueueOffset
-}
-
-func (r *MemoryRow) Append(dst []byte) []byte {
-	dst = le.AppendUint32(dst, uint32(len(r.Messages)))
-	for _, m := range r.Messages {
-		dst = le.AppendUint16(dst, m.Queue)
-		dst = le.AppendUint64(dst, m.Offset)
-	}
-	return dst
-}
-
-func (r *MemoryRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Messages = r.Messages[:0]
-	for n := f.count(10); n > 0; n-- {
-		r.Messages = append(r.Messages, QueueOffset{f.u16(), f.u64()})
-	}
-	return f.end()
 }
 
 // SettledMessage is a tombstone: what is kept of a finished message so that the broker can still answer its receipts.
@@ -383,30 +213,10 @@ type SettledMessage struct {
 const MaxSettledRow = 2048
 
 // SettledRow is a part of the list of a subscription's tombstones, oldest first.
+//
+//wire:record
 type SettledRow struct {
 	Messages []SettledMessage
-}
-
-func (r *SettledRow) Append(dst []byte) []byte {
-	dst = le.AppendUint32(dst, uint32(len(r.Messages)))
-	for i := range r.Messages {
-		m := &r.Messages[i]
-		dst = le.AppendUint16(dst, m.Queue)
-		dst = le.AppendUint64(dst, m.Offset)
-		dst = le.AppendUint64(dst, m.Token)
-		dst = le.AppendUint64(dst, uint64(m.SinceMs))
-		dst = append(dst, boolByte(m.Lost))
-	}
-	return dst
-}
-
-func (r *SettledRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Messages = r.Messages[:0]
-	for n := f.count(27); n > 0; n-- {
-		r.Messages = append(r.Messages, SettledMessage{f.u16(), f.u64(), f.u64(), f.i64(), f.bool()})
-	}
-	return f.end()
 }
 
 // UnseenGrants is the number of grants of a message that do not count as attempts, because no handler saw them.
@@ -416,47 +226,19 @@ type UnseenGrants struct {
 }
 
 // UnseenRow lists at most MaxMemoryRow messages of a cursor that have unseen grants.
+//
+//wire:record
 type UnseenRow struct {
 	Messages []UnseenGrants
 }
 
-func (r *UnseenRow) Append(dst []byte) []byte {
-	dst = le.AppendUint32(dst, uint32(len(r.Messages)))
-	for _, m := range r.Messages {
-		dst = le.AppendUint64(dst, m.Offset)
-		dst = le.AppendUint16(dst, m.Grants)
-	}
-	return dst
-}
-
-func (r *UnseenRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Messages = r.Messages[:0]
-	for n := f.count(10); n > 0; n-- {
-		r.Messages = append(r.Messages, UnseenGrants{f.u64(), f.u16()})
-	}
-	return f.end()
-}
-
 // PopMarkRow describes the newest pop in one of a session's pop slots that received messages.
+//
+//wire:record
 type PopMarkRow struct {
 	Session  uint64
 	Slot     uint8
 	Sequence uint64
 	Token    uint64
 	Sub      uint32
-}
-
-func (r *PopMarkRow) Append(dst []byte) []byte {
-	dst = le.AppendUint64(dst, r.Session)
-	dst = append(dst, r.Slot)
-	dst = le.AppendUint64(dst, r.Sequence)
-	dst = le.AppendUint64(dst, r.Token)
-	return le.AppendUint32(dst, r.Sub)
-}
-
-func (r *PopMarkRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Session, r.Slot, r.Sequence, r.Token, r.Sub = f.u64(), f.u8(), f.u64(), f.u64(), f.u32()
-	return f.end()
 }

@@ -11,24 +11,13 @@ import "math/bits"
 //	 8  u64  floor: this sequence and all lower ones are too old to be checked
 //	16  u64  highest sequence stored
 //	24  i64  time of the newest message
+//
+//wire:record
 type ProducerRow struct {
 	ID      uint64
 	Floor   uint64
 	Highest uint64
 	LastMs  int64
-}
-
-func (r *ProducerRow) Append(dst []byte) []byte {
-	dst = le.AppendUint64(dst, r.ID)
-	dst = le.AppendUint64(dst, r.Floor)
-	dst = le.AppendUint64(dst, r.Highest)
-	return le.AppendUint64(dst, uint64(r.LastMs))
-}
-
-func (r *ProducerRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.ID, r.Floor, r.Highest, r.LastMs = f.u64(), f.u64(), f.u64(), f.i64()
-	return f.end()
 }
 
 // StoredPlace locates a stored message. It holds the queue, the offset, and the two parts of the message id.
@@ -100,25 +89,13 @@ func (r *SequencesRow) Decode(b []byte) error {
 //	 4  2 u64   SipHash-128 of the unique key, with an all-zero hash key; the lower half first
 //	20  i64     time at which the key expires
 //	28          StoredPlace, 22 bytes
+//
+//wire:record
 type UniqueKeyRow struct {
 	Topic     uint32
 	Hash      [2]uint64
 	ExpiresMs int64
 	Place     StoredPlace
-}
-
-func (r *UniqueKeyRow) Append(dst []byte) []byte {
-	dst = le.AppendUint32(dst, r.Topic)
-	dst = le.AppendUint64(dst, r.Hash[0])
-	dst = le.AppendUint64(dst, r.Hash[1])
-	dst = le.AppendUint64(dst, uint64(r.ExpiresMs))
-	return r.Place.append(dst)
-}
-
-func (r *UniqueKeyRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Topic, r.Hash, r.ExpiresMs, r.Place = f.u32(), [2]uint64{f.u64(), f.u64()}, f.i64(), f.storedPlace()
-	return f.end()
 }
 
 // SingleSendRow is a producer that has exactly one stored message and no evicted ones. The rows are written oldest
@@ -128,24 +105,13 @@ func (r *UniqueKeyRow) Decode(b []byte) error {
 //	 8  u64  sequence of the message, 1 to 65,536
 //	16  i64  time of the message, below 2^48
 //	24       StoredPlace, 22 bytes
+//
+//wire:record
 type SingleSendRow struct {
 	Producer uint64
 	Sequence uint64
 	StampMs  int64
 	Place    StoredPlace
-}
-
-func (r *SingleSendRow) Append(dst []byte) []byte {
-	dst = le.AppendUint64(dst, r.Producer)
-	dst = le.AppendUint64(dst, r.Sequence)
-	dst = le.AppendUint64(dst, uint64(r.StampMs))
-	return r.Place.append(dst)
-}
-
-func (r *SingleSendRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Producer, r.Sequence, r.StampMs, r.Place = f.u64(), f.u64(), f.i64(), f.storedPlace()
-	return f.end()
 }
 
 // UniqueJobRow describes the message that holds a unique key, on a topic whose keys are unique until started or ended.
@@ -155,25 +121,11 @@ func (r *SingleSendRow) Decode(b []byte) error {
 //	 4  2 u64   the hash of the key, as in UniqueKeyRow
 //	20  u64     the hash of the message's tag, or 0
 //	28  u64     the number of the message while it is delayed, or 0
+//
+//wire:record
 type UniqueJobRow struct {
 	Topic   uint32
 	Hash    [2]uint64
 	TagHash uint64
 	Number  uint64
-}
-
-// Append appends the encoded row to dst.
-func (r *UniqueJobRow) Append(dst []byte) []byte {
-	dst = le.AppendUint32(dst, r.Topic)
-	dst = le.AppendUint64(dst, r.Hash[0])
-	dst = le.AppendUint64(dst, r.Hash[1])
-	dst = le.AppendUint64(dst, r.TagHash)
-	return le.AppendUint64(dst, r.Number)
-}
-
-// Decode reads the row from b. It returns an error if b has the wrong length.
-func (r *UniqueJobRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Topic, r.Hash, r.TagHash, r.Number = f.u32(), [2]uint64{f.u64(), f.u64()}, f.u64(), f.u64()
-	return f.end()
 }

@@ -26,6 +26,8 @@ const (
 )
 
 // Schedule creates or replaces (OpUpdate) or deletes (OpDelete) the schedule with its name.
+//
+//wire:record
 type Schedule struct {
 	Op         Op
 	Topic      uint32
@@ -51,12 +53,16 @@ type TickState struct {
 
 // Tick replaces the TickState of a schedule. Unless the tick is skipped, its MESSAGE record follows directly. If a
 // crash loses that record, the next EPOCH record restores the previous TickState.
+//
+//wire:record
 type Tick struct {
 	TickState
 	Name []byte
 }
 
 // ScheduleRow is a schedule with its current TickState and the one before.
+//
+//wire:record
 type ScheduleRow struct {
 	Schedule
 	Current, Previous TickState
@@ -68,57 +74,9 @@ func (*Schedule) Type() Type { return TypeSchedule }
 // Type returns TypeTick.
 func (*Tick) Type() Type { return TypeTick }
 
-// Append adds the payload to dst.
-func (r *Schedule) Append(dst []byte) []byte {
-	dst = le.AppendUint32(append(dst, byte(r.Op)), r.Topic)
-	dst = append(le.AppendUint64(le.AppendUint64(dst, uint64(r.SinceMs)), r.EveryMs), boolByte(r.SkipIfOpen))
-	return appendLong(appendShort(appendShort(appendShort(dst, r.Name), r.Cron), r.Zone), r.Message)
-}
-
-// Decode reads a payload. It fails if the payload is truncated or too long.
-func (r *Schedule) Decode(b []byte) error {
-	f := fields{b: b}
-	*r = f.schedule()
-	return f.end()
-}
-
-func (f *fields) schedule() Schedule {
-	return Schedule{Op(f.u8()), f.u32(), f.i64(), f.u64(), f.bool(), f.short(), f.short(), f.short(), f.long()}
-}
-
-func (s *TickState) append(dst []byte) []byte {
-	dst = le.AppendUint64(le.AppendUint64(dst, uint64(s.TickMs)), uint64(s.SentMs))
-	dst = le.AppendUint64(le.AppendUint16(dst, s.Queue), s.Offset)
-	return le.AppendUint64(le.AppendUint64(le.AppendUint64(dst, s.Sent), s.Skipped), s.Missed)
-}
-
-func (f *fields) tickState() TickState {
-	return TickState{f.i64(), f.i64(), f.u16(), f.u64(), f.u64(), f.u64(), f.u64()}
-}
-
-// Append adds the payload to dst.
-func (r *Tick) Append(dst []byte) []byte { return appendShort(r.append(dst), r.Name) }
-
-// Decode reads a payload. It fails if the payload is truncated or too long.
-func (r *Tick) Decode(b []byte) error {
-	f := fields{b: b}
-	r.TickState, r.Name = f.tickState(), f.short()
-	return f.end()
-}
-
-// Append adds the row to dst.
-func (r *ScheduleRow) Append(dst []byte) []byte {
-	return r.Previous.append(r.Current.append(r.Schedule.Append(dst)))
-}
-
-// Decode reads a row. It fails if the row is truncated or too long.
-func (r *ScheduleRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Schedule, r.Current, r.Previous = f.schedule(), f.tickState(), f.tickState()
-	return f.end()
-}
-
 // ScheduleControl sets whether a schedule is paused, and the time after which its ticks count.
+//
+//wire:record
 type ScheduleControl struct {
 	Paused  bool
 	SinceMs int64 // replaces Schedule.SinceMs
@@ -128,16 +86,3 @@ type ScheduleControl struct {
 
 // Type returns TypeScheduleControl.
 func (*ScheduleControl) Type() Type { return TypeScheduleControl }
-
-// Append adds the payload to dst.
-func (r *ScheduleControl) Append(dst []byte) []byte {
-	dst = le.AppendUint64(append(dst, boolByte(r.Paused)), uint64(r.SinceMs))
-	return appendShort(le.AppendUint64(dst, uint64(r.TickMs)), r.Name)
-}
-
-// Decode reads a payload. It fails if the payload is truncated or too long.
-func (r *ScheduleControl) Decode(b []byte) error {
-	f := fields{b: b}
-	*r = ScheduleControl{f.bool(), f.i64(), f.i64(), f.short()}
-	return f.end()
-}

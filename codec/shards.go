@@ -12,6 +12,8 @@ const TypeShards Type = 122
 const RowShards RowKind = 122
 
 // Shards says which shard a log belongs to.
+//
+//wire:record
 type Shards struct {
 	// SinceMs is the wall-clock time, in ms since 1970, from which the shard sends the ticks of the schedules that it gains.
 	SinceMs int64
@@ -26,26 +28,6 @@ type ShardMember struct {
 
 // Type returns TypeShards.
 func (*Shards) Type() Type { return TypeShards }
-
-// Append appends the payload to dst.
-func (r *Shards) Append(dst []byte) []byte {
-	dst = appendShort(le.AppendUint64(dst, uint64(r.SinceMs)), r.Name)
-	dst = le.AppendUint32(dst, uint32(len(r.Members)))
-	for _, m := range r.Members {
-		dst = appendShort(dst, m.Name)
-	}
-	return dst
-}
-
-// Decode reads a payload. It fails if the payload has the wrong length.
-func (r *Shards) Decode(b []byte) error {
-	f := fields{b: b}
-	r.SinceMs, r.Name, r.Members = f.i64(), f.short(), r.Members[:0]
-	for range f.count(1) {
-		r.Members = append(r.Members, ShardMember{f.short()})
-	}
-	return f.end()
-}
 
 // These marks identify the keys that leasemq makes up. No sender routes by them, so every shard accepts them.
 const (

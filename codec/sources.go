@@ -8,6 +8,8 @@ const RowSources RowKind = 135
 
 // Sources says who has set the rules of a group. With a topic, it has one entry with the source of the group's filter
 // on that topic, or none if that is unknown.
+//
+//wire:record
 type Sources struct {
 	Group   uint32
 	Topic   uint32
@@ -38,22 +40,3 @@ const SourceEntryBytes = 10
 
 // Type returns TypeSources.
 func (*Sources) Type() Type { return TypeSources }
-
-// Append appends the payload to dst.
-func (r *Sources) Append(dst []byte) []byte {
-	dst = le.AppendUint32(le.AppendUint32(le.AppendUint32(dst, r.Group), r.Topic), uint32(len(r.Entries)))
-	for _, x := range r.Entries {
-		dst = le.AppendUint64(append(dst, x.Number, x.Kind), x.Value)
-	}
-	return dst
-}
-
-// Decode reads a payload. It fails if the payload has the wrong length.
-func (r *Sources) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Group, r.Topic, r.Entries = f.u32(), f.u32(), r.Entries[:0]
-	for range f.count(SourceEntryBytes) {
-		r.Entries = append(r.Entries, SourceEntry{f.u8(), f.u8(), f.u64()})
-	}
-	return f.end()
-}

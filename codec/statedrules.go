@@ -8,6 +8,8 @@ const RowStatedRules RowKind = 130
 
 // StatedRules lists the values of rules that the workers of a group have stated, oldest first. A rule may have several.
 // Rule.InForce says that the value has changed the group.
+//
+//wire:record
 type StatedRules struct {
 	Group uint32
 	Rules []Rule
@@ -15,16 +17,3 @@ type StatedRules struct {
 
 // Type returns TypeStatedRules.
 func (*StatedRules) Type() Type { return TypeStatedRules }
-
-// Append appends the payload to dst.
-func (r *StatedRules) Append(dst []byte) []byte {
-	return appendRules(le.AppendUint32(dst, r.Group), r.Rules)
-}
-
-// Decode reads a payload. It fails if the payload has the wrong length.
-func (r *StatedRules) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Group = f.u32()
-	r.Rules = f.ruleList(r.Rules)
-	return f.end()
-}

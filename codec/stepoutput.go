@@ -10,18 +10,10 @@ const StepOutputFieldBytes = 5
 const RowStepOutput RowKind = 155
 
 // StepOutputRow says that the record of a step has output.
+//
+//wire:record
 type StepOutputRow struct {
 	Bytes uint32
-}
-
-// Append appends the row to dst.
-func (r *StepOutputRow) Append(dst []byte) []byte { return le.AppendUint32(dst, r.Bytes) }
-
-// Decode reads a row. It returns ErrFields if the row is malformed.
-func (r *StepOutputRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Bytes = f.u32()
-	return f.end()
 }
 
 // Bytes returns the length of the record's payload.
@@ -39,7 +31,7 @@ func (r *Step) appendOutput(dst []byte) []byte {
 	if !r.hasOutput() {
 		return dst
 	}
-	return append(le.AppendUint32(append(dst, r.OutputState), uint32(len(r.Output))), r.Output...)
+	return appendBlob(append(dst, r.OutputState), r.Output)
 }
 
 // decodeOutput reads the rest of the payload.
@@ -48,7 +40,7 @@ func (r *Step) decodeOutput(f *fields) error {
 		return f.end()
 	}
 	r.OutputState = f.u8()
-	if r.Output = f.take(f.count(1)); !r.hasOutput() {
+	if r.Output = f.blob(); !r.hasOutput() {
 		return ErrFields
 	}
 	return f.end()

@@ -86,9 +86,6 @@ type ChildPlace struct {
 	Offset uint64
 }
 
-// PlaceBytes is the encoded size of a JobPlace or a ChildPlace.
-const PlaceBytes = 14
-
 func appendPlace(dst []byte, id uint32, queue uint16, offset uint64) []byte {
 	return le.AppendUint64(le.AppendUint16(le.AppendUint32(dst, id), queue), offset)
 }
@@ -150,7 +147,7 @@ func (r *Step) Append(dst []byte) []byte {
 	}
 	dst = append(r.Child.append(dst), r.Ending, byte(r.ResultKind))
 	dst = appendShort(appendShort(le.AppendUint64(le.AppendUint64(dst, r.From), r.FromResult), r.Name), r.Key)
-	return r.appendOutput(append(le.AppendUint32(dst, uint32(len(r.Value))), r.Value...))
+	return r.appendOutput(appendBlob(dst, r.Value))
 }
 
 // Decode reads a payload, into which the slices then point. It returns ErrFields if the payload is malformed.
@@ -161,12 +158,14 @@ func (r *Step) Decode(b []byte) error {
 	r.Token, r.Hash, r.AddedMs, r.Ms, r.DeadlineMs, r.GatherHash = f.u64(), f.u64(), f.i64(), f.i64(), f.i64(), f.u64()
 	r.Child, r.Ending, r.ResultKind = f.childPlace(), f.u8(), ResultKind(f.u8())
 	r.From, r.FromResult, r.Name, r.Key = f.u64(), f.u64(), f.short(), f.short()
-	r.Value = f.take(f.count(1))
+	r.Value = f.blob()
 	return r.decodeOutput(&f)
 }
 
 // StepsEnd is the payload of a STEPS_END record. The awaited children of Jobs that have no outcome yet stay without a
 // parent, until they have been cancelled and a later record lists them in Children.
+//
+//wire:record
 type StepsEnd struct {
 	Jobs     []JobPlace
 	Children []ChildPlace
@@ -175,50 +174,17 @@ type StepsEnd struct {
 // Type returns TypeStepsEnd.
 func (*StepsEnd) Type() Type { return TypeStepsEnd }
 
-// Append appends the payload to dst.
-func (r *StepsEnd) Append(dst []byte) []byte {
-	dst = le.AppendUint32(dst, uint32(len(r.Jobs)))
-	for _, p := range r.Jobs {
-		dst = p.append(dst)
-	}
-	dst = le.AppendUint32(dst, uint32(len(r.Children)))
-	for _, p := range r.Children {
-		dst = p.append(dst)
-	}
-	return dst
-}
-
-// Decode reads a payload. It returns ErrFields if the payload is malformed.
-func (r *StepsEnd) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Jobs, r.Children = r.Jobs[:0], r.Children[:0]
-	for n := f.count(PlaceBytes); n > 0; n-- {
-		r.Jobs = append(r.Jobs, f.jobPlace())
-	}
-	for n := f.count(PlaceBytes); n > 0; n-- {
-		r.Children = append(r.Children, f.childPlace())
-	}
-	return f.end()
-}
-
 // StepJobRow is a job that has steps or signals.
+//
+//wire:record
 type StepJobRow struct {
 	Job JobPlace
 	ID  MessageID
 }
 
-// Append appends the row to dst.
-func (r *StepJobRow) Append(dst []byte) []byte { return append(r.Job.append(dst), r.ID[:]...) }
-
-// Decode reads a row. It returns ErrFields if the row is malformed.
-func (r *StepJobRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Job = f.jobPlace()
-	copy(r.ID[:], f.take(len(r.ID)))
-	return f.end()
-}
-
 // StepRow is one step. Its fields are those of the Step that added it.
+//
+//wire:record
 type StepRow struct {
 	Kind       uint8
 	Awaited    bool
@@ -230,43 +196,18 @@ type StepRow struct {
 	DeadlineMs int64
 }
 
-// Append appends the row to dst.
-func (r *StepRow) Append(dst []byte) []byte {
-	dst = le.AppendUint64(le.AppendUint64(append(dst, r.Kind, boolByte(r.Awaited), boolByte(r.TimedOut)), r.Hash), r.Position)
-	return le.AppendUint64(le.AppendUint64(le.AppendUint32(dst, r.ValueBytes), uint64(r.Ms)), uint64(r.DeadlineMs))
-}
-
-// Decode reads a row. It returns ErrFields if the row is malformed.
-func (r *StepRow) Decode(b []byte) error {
-	f := fields{b: b}
-	*r = f.stepRow()
-	return f.end()
-}
-
-func (f *fields) stepRow() StepRow {
-	return StepRow{f.u8(), f.bool(), f.bool(), f.u64(), f.u64(), f.u32(), f.i64(), f.i64()}
-}
-
 // FlaggedStepRow is a step that has flags, or a wait or a signal that has a key.
+//
+//wire:record
 type FlaggedStepRow struct {
 	StepRow
 	Flags      uint8  // the reference of the file formats lists the values
 	SignalHash uint64 // Step.GatherHash of a wait or a signal
 }
 
-// Append appends the row to dst.
-func (r *FlaggedStepRow) Append(dst []byte) []byte {
-	return le.AppendUint64(append(r.StepRow.Append(dst), r.Flags), r.SignalHash)
-}
-
-// Decode reads a row. It returns ErrFields if the row is malformed.
-func (r *FlaggedStepRow) Decode(b []byte) error {
-	f := fields{b: b}
-	*r = FlaggedStepRow{f.stepRow(), f.u8(), f.u64()}
-	return f.end()
-}
-
 // StepChildRow is the child of a step.
+//
+//wire:record
 type StepChildRow struct {
 	Child       ChildPlace
 	ID          MessageID // zero if its MESSAGE record has not followed yet
@@ -278,22 +219,9 @@ type StepChildRow struct {
 	EndedMs     int64
 }
 
-// Append appends the row to dst.
-func (r *StepChildRow) Append(dst []byte) []byte {
-	dst = append(le.AppendUint64(append(r.Child.append(dst), r.ID[:]...), r.GatherHash), r.State, r.Ending)
-	return le.AppendUint64(le.AppendUint32(le.AppendUint64(dst, r.Result), r.ResultBytes), uint64(r.EndedMs))
-}
-
-// Decode reads a row. It returns ErrFields if the row is malformed.
-func (r *StepChildRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Child = f.childPlace()
-	copy(r.ID[:], f.take(len(r.ID)))
-	r.GatherHash, r.State, r.Ending, r.Result, r.ResultBytes, r.EndedMs = f.u64(), f.u8(), f.u8(), f.u64(), f.u32(), f.i64()
-	return f.end()
-}
-
 // StepsExpire is the payload of a STEPS_EXPIRE record.
+//
+//wire:record
 type StepsExpire struct {
 	UntilMs int64 // the jobs that finished at or before this time on the delay clock
 }
@@ -301,35 +229,17 @@ type StepsExpire struct {
 // Type returns TypeStepsExpire.
 func (*StepsExpire) Type() Type { return TypeStepsExpire }
 
-// Append appends the payload to dst.
-func (r *StepsExpire) Append(dst []byte) []byte { return le.AppendUint64(dst, uint64(r.UntilMs)) }
-
-// Decode reads a payload. It returns ErrFields if the payload is malformed.
-func (r *StepsExpire) Decode(b []byte) error {
-	f := fields{b: b}
-	r.UntilMs = f.i64()
-	return f.end()
-}
-
 // FinishedJobRow is a finished job whose steps can still be listed.
+//
+//wire:record
 type FinishedJobRow struct {
 	Job     JobPlace
 	EndedMs int64
 }
 
-// Append appends the row to dst.
-func (r *FinishedJobRow) Append(dst []byte) []byte {
-	return le.AppendUint64(r.Job.append(dst), uint64(r.EndedMs))
-}
-
-// Decode reads a row. It returns ErrFields if the row is malformed.
-func (r *FinishedJobRow) Decode(b []byte) error {
-	f := fields{b: b}
-	*r = FinishedJobRow{f.jobPlace(), f.i64()}
-	return f.end()
-}
-
 // FinishedStepRow is a step as it was when its job finished.
+//
+//wire:record
 type FinishedStepRow struct {
 	Kind     uint8
 	State    uint8 // a protocol.StepState
@@ -342,24 +252,6 @@ type FinishedStepRow struct {
 	EndedMs  int64
 	Child    ChildPlace
 	ChildID  MessageID
-}
-
-// Append appends the row to dst.
-func (r *FinishedStepRow) Append(dst []byte) []byte {
-	dst = le.AppendUint32(append(dst, r.Kind, r.State, r.Ending, r.Flags), r.Bytes)
-	for _, v := range [...]uint64{r.NameHash, r.Position, r.Result, uint64(r.EndedMs)} {
-		dst = le.AppendUint64(dst, v)
-	}
-	return append(r.Child.append(dst), r.ChildID[:]...)
-}
-
-// Decode reads a row. It returns ErrFields if the row is malformed.
-func (r *FinishedStepRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Kind, r.State, r.Ending, r.Flags, r.Bytes = f.u8(), f.u8(), f.u8(), f.u8(), f.u32()
-	r.NameHash, r.Position, r.Result, r.EndedMs, r.Child = f.u64(), f.u64(), f.u64(), f.i64(), f.childPlace()
-	copy(r.ChildID[:], f.take(len(r.ChildID)))
-	return f.end()
 }
 
 // ChildSharesKey is the Step.Ms of a child that got its parent's order key while their group was not ordered. It needs

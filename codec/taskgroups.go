@@ -13,6 +13,8 @@ const RowTaskGroups RowKind = 151
 const MaxTaskGroups = 64
 
 // TaskGroups lists the groups that decide whether a job of a task is open. Without any, all groups of the topic do.
+//
+//wire:record
 type TaskGroups struct {
 	Topic   uint32
 	TagHash uint64
@@ -21,22 +23,3 @@ type TaskGroups struct {
 
 // Type returns TypeTaskGroups.
 func (*TaskGroups) Type() Type { return TypeTaskGroups }
-
-// Append appends the payload to dst.
-func (r *TaskGroups) Append(dst []byte) []byte {
-	dst = le.AppendUint32(le.AppendUint64(le.AppendUint32(dst, r.Topic), r.TagHash), uint32(len(r.Groups)))
-	for _, id := range r.Groups {
-		dst = le.AppendUint32(dst, id)
-	}
-	return dst
-}
-
-// Decode reads a payload. It fails if the payload has the wrong length.
-func (r *TaskGroups) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Topic, r.TagHash, r.Groups = f.u32(), f.u64(), r.Groups[:0]
-	for range f.count(4) {
-		r.Groups = append(r.Groups, f.u32())
-	}
-	return f.end()
-}

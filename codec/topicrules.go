@@ -15,6 +15,8 @@ const QueueTrimBytes = 18
 
 // TopicRules replaces the rules of a topic (OpUpdate), or removes messages because of them (OpPurge). Groups drop the
 // removed messages that they have not finished, except leased messages and dead letters that have a copy.
+//
+//wire:record
 type TopicRules struct {
 	Op    Op
 	ID    uint32
@@ -22,42 +24,12 @@ type TopicRules struct {
 	Trims []QueueTrim // for OpPurge
 }
 
-func (r *TopicRules) Append(dst []byte) []byte {
-	dst = appendRules(le.AppendUint32(append(dst, byte(r.Op)), r.ID), r.Rules)
-	dst = le.AppendUint32(dst, uint32(len(r.Trims)))
-	for _, x := range r.Trims {
-		dst = le.AppendUint64(le.AppendUint64(le.AppendUint16(dst, x.Queue), x.From), x.Begin)
-	}
-	return dst
-}
-
-func (r *TopicRules) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Op, r.ID = Op(f.u8()), f.u32()
-	r.Rules = f.ruleList(r.Rules)
-	r.Trims = r.Trims[:0]
-	for n := f.count(QueueTrimBytes); n > 0; n-- {
-		r.Trims = append(r.Trims, QueueTrim{f.u16(), f.u64(), f.u64()})
-	}
-	return f.end()
-}
-
 // TopicRulesRow holds the rules of one topic, and counts what they have removed. These rows follow all topics.
+//
+//wire:record
 type TopicRulesRow struct {
 	ID      uint32
 	Removed uint64 // number of messages removed
 	Dropped uint64 // removed messages that a group had not finished, counted once for each group
 	Rules   []Rule // sorted by number
-}
-
-func (r *TopicRulesRow) Append(dst []byte) []byte {
-	dst = le.AppendUint64(le.AppendUint64(le.AppendUint32(dst, r.ID), r.Removed), r.Dropped)
-	return appendRules(dst, r.Rules)
-}
-
-func (r *TopicRulesRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.ID, r.Removed, r.Dropped = f.u32(), f.u64(), f.u64()
-	r.Rules = f.ruleList(r.Rules)
-	return f.end()
 }

@@ -15,6 +15,8 @@ const MaxTracebackBytes = 8 << 10
 func (e AttemptEnd) IsFailure() bool { return e == AttemptFailed || e == AttemptRejected }
 
 // TracedAttempts records attempts that failed with the same error and the same traceback.
+//
+//wire:record
 type TracedAttempts struct {
 	Traceback Long // at most MaxTracebackBytes
 	Attempts
@@ -22,34 +24,12 @@ type TracedAttempts struct {
 
 func (*TracedAttempts) Type() Type { return TypeTracedAttempts }
 
-func (r *TracedAttempts) Append(dst []byte) []byte {
-	return r.Attempts.Append(appendLong(dst, r.Traceback))
-}
-
-func (r *TracedAttempts) Decode(b []byte) error {
-	f := fields{b: b}
-	if r.Traceback = f.long(); f.bad {
-		return ErrFields
-	}
-	return r.Attempts.Decode(f.b)
-}
-
 // TracedHistory is a History with the traceback of its newest attempt that is a failure.
+//
+//wire:record
 type TracedHistory struct {
 	Traceback Long // at most MaxTracebackBytes
 	History
 }
 
 func (*TracedHistory) Type() Type { return TypeTracedHistory }
-
-func (r *TracedHistory) Append(dst []byte) []byte {
-	return r.History.Append(appendLong(dst, r.Traceback))
-}
-
-func (r *TracedHistory) Decode(b []byte) error {
-	f := fields{b: b}
-	if r.Traceback = f.long(); f.bad {
-		return ErrFields
-	}
-	return r.History.Decode(f.b)
-}

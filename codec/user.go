@@ -17,6 +17,8 @@ type Right struct {
 
 // User creates (OpCreate), changes (OpUpdate) or deletes (OpDelete) a user. Ids are never reused. As a snapshot row, it
 // is an existing user. It contains no password, only the values with which SCRAM-SHA-256 verifies a login (RFC 5802).
+//
+//wire:record
 type User struct {
 	Op         Op
 	ID         uint32
@@ -29,56 +31,18 @@ type User struct {
 	Rights     []Right
 }
 
-func (r *User) Append(dst []byte) []byte {
-	dst = le.AppendUint32(le.AppendUint32(append(dst, byte(r.Op)), r.ID), r.Iterations)
-	dst = appendShort(appendShort(appendShort(appendShort(dst, r.Salt), r.StoredKey), r.ServerKey), r.Name)
-	dst = appendRules(dst, r.Limits)
-	dst = le.AppendUint32(dst, uint32(len(r.Rights)))
-	for i := range r.Rights {
-		x := &r.Rights[i]
-		dst = appendShort(append(dst, x.Actions, x.Of), x.Pattern)
-	}
-	return dst
-}
-
-func (r *User) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Op, r.ID, r.Iterations = Op(f.u8()), f.u32(), f.u32()
-	r.Salt, r.StoredKey, r.ServerKey, r.Name = f.short(), f.short(), f.short(), f.short()
-	r.Limits = f.ruleList(r.Limits)
-	r.Rights = r.Rights[:0]
-	for n := f.count(3); n > 0; n-- {
-		r.Rights = append(r.Rights, Right{f.u8(), f.u8(), f.short()})
-	}
-	return f.end()
-}
-
 // UsersRow holds the id that the next new user will get.
+//
+//wire:record
 type UsersRow struct {
 	NextUser uint32
 }
 
-func (r *UsersRow) Append(dst []byte) []byte { return le.AppendUint32(dst, r.NextUser) }
-
-func (r *UsersRow) Decode(b []byte) error {
-	f := fields{b: b}
-	r.NextUser = f.u32()
-	return f.end()
-}
-
 // SessionOwner records which user registered a session. As a record, it follows the SESSION_START. As a snapshot row,
 // it follows all sessions.
+//
+//wire:record
 type SessionOwner struct {
 	Session uint64
 	User    uint32
-}
-
-func (r *SessionOwner) Append(dst []byte) []byte {
-	return le.AppendUint32(le.AppendUint64(dst, r.Session), r.User)
-}
-
-func (r *SessionOwner) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Session, r.User = f.u64(), f.u32()
-	return f.end()
 }

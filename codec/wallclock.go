@@ -3,24 +3,12 @@ package codec
 // WallClock relates the machine's clocks to the delay clock, which timestamps records and is never adjusted. A broker
 // that starts uses it to compute how much time has passed since the newest record. A snapshot has the newest WallClock
 // record as a row.
+//
+//wire:record
 type WallClock struct {
 	AheadMs int64    // the wall clock minus the delay clock
 	Boot    [16]byte // the machine's boot id, or zero if unknown
 	BootMs  int64    // the time since that boot, including suspension, minus the delay clock
-}
-
-func (r *WallClock) Append(dst []byte) []byte {
-	dst = le.AppendUint64(dst, uint64(r.AheadMs))
-	dst = append(dst, r.Boot[:]...)
-	return le.AppendUint64(dst, uint64(r.BootMs))
-}
-
-func (r *WallClock) Decode(b []byte) error {
-	f := fields{b: b}
-	r.AheadMs = f.i64()
-	copy(r.Boot[:], f.take(16))
-	r.BootMs = f.i64()
-	return f.end()
 }
 
 // AddWallMs adds ms to WallMs and, if it is set, to BornMs in the header of a message record, and adjusts the checksum.

@@ -11,6 +11,8 @@ const TypeWorker Type = 154
 const RowWorker RowKind = 154
 
 // Worker has what a new leader must know about a session before it hears the session's declaration.
+//
+//wire:record
 type Worker struct {
 	Session     uint64
 	MaxFailures uint8 // the limit that the session has stated, or 0
@@ -18,15 +20,3 @@ type Worker struct {
 
 // Type returns TypeWorker.
 func (*Worker) Type() Type { return TypeWorker }
-
-// Append appends the payload to dst.
-func (r *Worker) Append(dst []byte) []byte {
-	return append(le.AppendUint64(dst, r.Session), r.MaxFailures)
-}
-
-// Decode reads a payload. It fails if the payload has the wrong length.
-func (r *Worker) Decode(b []byte) error {
-	f := fields{b: b}
-	r.Session, r.MaxFailures = f.u64(), f.u8()
-	return f.end()
-}

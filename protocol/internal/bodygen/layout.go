@@ -33,10 +33,19 @@ type field struct {
 	text, optional, placeholder bool
 }
 
+// leastBytesOf returns the least encoded size of fields.
+func leastBytesOf(fields []field) (n int) {
+	for _, f := range fields {
+		n += f.size
+	}
+	return n
+}
+
 // sourcePackage holds the types of a package and their directives.
 type sourcePackage struct {
 	scope      *types.Scope
 	directives map[string]string // the joined lines, by the name of the type
+	hasRecords bool              // the package is codec, and not protocol
 }
 
 func loadPackage(dir string) (*sourcePackage, error) {
@@ -46,6 +55,7 @@ func loadPackage(dir string) (*sourcePackage, error) {
 	}
 	positions, directives := token.NewFileSet(), map[string]string{}
 	var files []*ast.File
+	hasRecords := false
 	for _, path := range paths {
 		if strings.HasSuffix(path, "_test.go") || filepath.Base(path) == outputFile {
 			continue
@@ -58,7 +68,9 @@ func loadPackage(dir string) (*sourcePackage, error) {
 		for _, decl := range file.Decls {
 			if decl, ok := decl.(*ast.GenDecl); ok && decl.Tok == token.TYPE && decl.Doc != nil {
 				for _, comment := range decl.Doc.List {
-					if line, ok := strings.CutPrefix(comment.Text, "//wire:layout "); ok {
+					word, line, _ := strings.Cut(comment.Text, " ")
+					if word == "//wire:layout" || word == "//wire:record" {
+						hasRecords = word == "//wire:record"
 						directives[decl.Specs[0].(*ast.TypeSpec).Name.Name] += line + " "
 					}
 				}
@@ -68,7 +80,7 @@ func loadPackage(dir string) (*sourcePackage, error) {
 	// The package does not compile without its imports and the generated methods, but its structs need neither.
 	config := types.Config{IgnoreFuncBodies: true, Error: func(error) {}}
 	pkg, _ := config.Check("protocol", positions, files, nil)
-	return &sourcePackage{pkg.Scope(), directives}, nil
+	return &sourcePackage{pkg.Scope(), directives, hasRecords}, nil
 }
 
 var (
@@ -85,7 +97,7 @@ func (p *sourcePackage) bodies() ([]body, error) {
 		if err != nil {
 			return nil, err
 		}
-		if errorName := directiveParts.FindStringSubmatch(p.directives[typeName])[1]; errorName != "" {
+		if errorName := directiveParts.FindStringSubmatch(p.directives[typeName])[1]; errorName != "" || p.hasRecords {
 			bodies = append(bodies, body{typeName, errorName, fields})
 		}
 	}
@@ -96,14 +108,20 @@ func (p *sourcePackage) bodies() ([]body, error) {
 func (p *sourcePackage) structFields(typ types.Type, path string) ([]field, error) {
 	name := typeName(typ)
 	definition, isStruct := typ.Underlying().(*types.Struct)
-	if !isStruct || p.directives[name] == "" {
+	layout := strings.TrimSpace(p.directives[name])
+	if isStruct && p.hasRecords && layout == "" {
+		for v := range definition.Fields() {
+			layout += v.Name() + " "
+		}
+	}
+	if !isStruct || layout == "" {
 		return nil, fmt.Errorf("%s must be a struct with a wire:layout directive", name)
 	}
 	unlisted := map[string]types.Type{}
 	for v := range definition.Fields() {
 		unlisted[v.Name()] = v.Type()
 	}
-	parts, separator := directiveParts.FindStringSubmatch(p.directives[name]), " "
+	parts, separator := directiveParts.FindStringSubmatch(layout), " "
 	if parts[2] != "" {
 		separator = "_"
 	}
@@ -170,6 +188,11 @@ func (p *sourcePackage) expandField(f field, options, separator string) ([]field
 		if fields, err = p.structFields(value.typ, value.path); err != nil {
 			return nil, err
 		}
+	} else if array, ok := value.typ.Underlying().(*types.Array); ok && array.Elem().String() == "uint64" {
+		fields = nil
+		for i := range array.Len() {
+			fields = append(fields, field{path: fmt.Sprintf("%s[%d]", value.path, i), typ: array.Elem(), size: 8})
+		}
 	} else if value.size == 0 {
 		return nil, fmt.Errorf("the type %s has no encoding", typeName(value.typ))
 	}
@@ -188,6 +211,9 @@ func leastBytes(typ types.Type) int {
 	if array, ok := typ.Underlying().(*types.Array); ok && types.Identical(array.Elem(), types.Typ[types.Byte]) {
 		return int(array.Len())
 	}
+	if n := lengthBytesOfRecordStrings[typeName(typ)]; n > 0 {
+		return n
+	}
 	return map[string]int{
 		"bool": 1, "string": 1, "[]byte": 1, "uint8": 1, "uint16": 2, "uint32": 4, "int32": 4, "uint64": 8, "int64": 8,
 	}[typ.Underlying().String()]
@@ -195,7 +221,12 @@ func leastBytes(typ types.Type) int {
 
 func isBool(typ types.Type) bool   { return typ.String() == "bool" }
 func isString(typ types.Type) bool { return typ.String() == "string" }
-func isBytes(typ types.Type) bool  { return typ.String() == "[]byte" }
+func isBytes(typ types.Type) bool  { return typ.Underlying().String() == "[]byte" }
+
+func isArray(typ types.Type) bool {
+	_, ok := typ.Underlying().(*types.Array)
+	return ok
+}
 
 // typeName returns the name of a type within its package.
 func typeName(typ types.Type) string {

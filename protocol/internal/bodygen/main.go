@@ -1,4 +1,5 @@
-// Bodygen writes the methods Append and Decode of the bodies in package protocol. Run it with "go generate ./protocol".
+// Bodygen writes the methods Append and Decode of the bodies in package protocol, and of the records and rows in
+// package codec. Run it with "go generate ./protocol ./codec".
 //
 // A directive in the comment of a struct lists all its fields in wire order. A long list continues in further
 // directives. Only a body begins with a quoted name, which appears in its errors. A struct without such a name is a
@@ -22,11 +23,16 @@
 // Errors call the field AwaitMs "await ms", or "await_ms" if the word snake_case precedes the fields. That word only
 // preserves the errors of existing bodies.
 //
-// A body that does not fit these rules has no directive, and its methods are written by hand.
+// In package codec, the directive is wire:record. It has no name, and it needs no list if the fields are encoded in
+// struct order. The parts of a record need no directive. A []byte has a u8 length, a Long a u16 length, and a Blob a
+// u32 length. The only options are max, for a list, and optional.
+//
+// A type that does not fit these rules has no directive, and its methods are written by hand.
 package main
 
 import (
 	"fmt"
+	"go/format"
 	"os"
 )
 
@@ -54,5 +60,11 @@ func generate(dir string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return writeMethods(bodies)
+	var w writer
+	if pkg.hasRecords {
+		w.writeRecords(bodies)
+	} else {
+		w.writeBodies(bodies)
+	}
+	return format.Source(w.Bytes())
 }

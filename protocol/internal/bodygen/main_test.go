@@ -8,17 +8,19 @@ import (
 	"testing"
 )
 
-// The tests of package protocol check what the generated methods do.
+// The tests of the packages protocol and codec check what the generated methods do.
 
-func TestGeneratedFileIsCurrent(t *testing.T) {
-	const dir = "../.."
-	want, err := generate(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	have, err := os.ReadFile(filepath.Join(dir, outputFile))
-	if err != nil || !bytes.Equal(have, want) {
-		t.Errorf("protocol/%s is missing or out of date; run go generate ./protocol", outputFile)
+func TestGeneratedFilesAreCurrent(t *testing.T) {
+	for _, name := range []string{"protocol", "codec"} {
+		dir := filepath.Join("../../..", name)
+		want, err := generate(dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		have, err := os.ReadFile(filepath.Join(dir, outputFile))
+		if err != nil || !bytes.Equal(have, want) {
+			t.Errorf("%s/%s is missing or out of date; run go generate ./%[1]s", name, outputFile)
+		}
 	}
 }
 
