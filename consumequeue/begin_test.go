@@ -25,11 +25,11 @@ func (s *harness) isOpen(k queueKey, number uint64) bool {
 	key := fileKey{k.topic, k.queue, number}
 	f := s.x.files
 	f.storeMu.Lock()
-	_, stores := f.stores.get(key)
+	_, stores := f.stores.Get(key)
 	_, unsynced := f.unsynced[key]
 	f.storeMu.Unlock()
 	f.readMu.Lock()
-	_, read := f.readers.get(key)
+	_, read := f.readers.Get(key)
 	f.readMu.Unlock()
 	return stores || unsynced || read
 }

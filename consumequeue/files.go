@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/hashicorp/golang-lru/v2/simplelru"
+
 	"github.com/leasemq/leasemq/internal/storage/indexsum"
 	"github.com/leasemq/leasemq/internal/system/filemap"
 	"github.com/leasemq/leasemq/mmaplog"
@@ -68,14 +70,14 @@ type files struct {
 
 	// storeMu is held during every write, so that writes are serialized and no file is closed during one.
 	storeMu      sync.Mutex
-	stores       *lru[fileKey, *openFile]
-	buffer       [storeBytes]byte    // encoding buffer for writes
-	sums         []byte              // the checksums of buffer
-	unsynced     map[fileKey]*Queue  // files written since the last flush
-	unsyncedDirs map[string]struct{} // directories that have gained names since the last flush
-	flushes      int                 // running flushes, during which no mapping is written (see filemap.Mapping.Write)
-	flushErr     error               // permanent, because a failed flush may have lost any data
-	closed       bool                // no more files may be opened for writing
+	stores       *simplelru.LRU[fileKey, *openFile] // removing a file calls its evict
+	buffer       [storeBytes]byte                   // encoding buffer for writes
+	sums         []byte                             // the checksums of buffer
+	unsynced     map[fileKey]*Queue                 // files written since the last flush
+	unsyncedDirs map[string]struct{}                // directories that have gained names since the last flush
+	flushes      int                                // running flushes, during which no mapping is written (see filemap.Mapping.Write)
+	flushErr     error                              // permanent, because a failed flush may have lost any data
+	closed       bool                               // no more files may be opened for writing
 
 	// replacing keeps readers from seeing a half-written entry. It is read-locked while entries are read from a file,
 	// and write-locked while entries that may have readers are overwritten. It is locked after storeMu.
@@ -83,7 +85,8 @@ type files struct {
 	digests   map[digestKey][]digest // guarded by replacing
 
 	readMu     sync.Mutex
-	readers    *lru[fileKey, *os.File]
+	readers    *simplelru.LRU[fileKey, *os.File]
+	maxReaders int
 	readClosed bool
 }
 
@@ -101,10 +104,12 @@ func openFiles(o *Options) (*files, error) {
 	if err := os.MkdirAll(o.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("consumequeue: %w", err)
 	}
+	size := max(o.MaxOpenFiles/2, 1) // NewLRU fails only for a size below 1
+	stores, _ := simplelru.NewLRU(size, func(_ fileKey, file *openFile) { file.evict() })
+	readers, _ := simplelru.NewLRU[fileKey, *os.File](size, nil)
 	return &files{
 		dir: o.Dir, open: o.OpenFile, readAt: o.ReadAt, mayMap: o.MayMap, log: o.Logger,
-		stores:       newLRU[fileKey, *openFile](max(o.MaxOpenFiles/2, 1)),
-		readers:      newLRU[fileKey, *os.File](max(o.MaxOpenFiles/2, 1)),
+		stores: stores, readers: readers, maxReaders: size,
 		unsynced:     map[fileKey]*Queue{},
 		digests:      map[digestKey][]digest{},
 		unsyncedDirs: map[string]struct{}{},
@@ -205,7 +210,7 @@ func (f *files) openLocked(q *Queue, key fileKey) (*openFile, error) {
 	if q.isFileObsolete(key.number) {
 		return nil, errRemoved
 	}
-	if o, ok := f.stores.get(key); ok {
+	if o, ok := f.stores.Get(key); ok {
 		return o, nil
 	}
 	if f.closed {
@@ -229,9 +234,7 @@ func (f *files) openLocked(q *Queue, key fileKey) (*openFile, error) {
 	if stored, ok := file.(*storedFile); ok && f.mayMap != nil && filemap.SyncCoversStores {
 		o.tail.file = stored.File
 	}
-	if oldest, evicted := f.stores.put(key, o); evicted {
-		oldest.evict()
-	}
+	f.stores.Add(key, o)
 	return o, nil
 }
 
@@ -249,11 +252,7 @@ func (f *files) markDirsUnsynced(queue, topic string) {
 	f.unsyncedDirs[queue], f.unsyncedDirs[topic], f.unsyncedDirs[f.dir] = struct{}{}, struct{}{}, struct{}{}
 }
 
-func (f *files) closeLocked(key fileKey) {
-	if o, ok := f.stores.remove(key); ok {
-		o.evict()
-	}
-}
+func (f *files) closeLocked(key fileKey) { f.stores.Remove(key) }
 
 // evict closes a file that has left the cache of open files, or defers that until the running flush ends. It does not
 // flush: the written data stays in the page cache.
@@ -269,7 +268,11 @@ func (o *openFile) evict() {
 // drop closes the open files of a deleted topic, and cancels their pending flushes.
 func (f *files) drop(topic uint32) {
 	f.storeMu.Lock()
-	f.stores.removeIf(func(k fileKey) bool { return k.topic == topic }, (*openFile).evict)
+	for _, k := range f.stores.Keys() {
+		if k.topic == topic {
+			f.closeLocked(k)
+		}
+	}
 	for k := range f.unsynced {
 		if k.topic == topic {
 			delete(f.unsynced, k)
@@ -321,7 +324,7 @@ func (f *files) close() {
 	f.readMu.Unlock()
 	f.storeMu.Lock()
 	f.closed = true
-	f.stores.removeIf(func(fileKey) bool { return true }, (*openFile).evict)
+	f.stores.Purge()
 	f.storeMu.Unlock()
 	f.closeReaders(func(fileKey) bool { return true })
 }

@@ -69,7 +69,7 @@ func TestWriteDuringAFlushAvoidsTheMapping(t *testing.T) {
 	s.appendBlocks(queueA, busyWrites+1)
 	s.wantMapped(1, "before the flush")
 	s.x.files.storeMu.Lock()
-	o, _ := s.x.files.stores.get(keyOf(s.x.queues[queueA], 0))
+	o, _ := s.x.files.stores.Get(keyOf(s.x.queues[queueA], 0))
 	o.File = &flushNoted{o.File, func() {
 		flushing.Store(true)
 		defer flushing.Store(false)
@@ -126,7 +126,7 @@ func TestFailedStoreIsRepeatedWithASystemCall(t *testing.T) {
 	s.appendBlocks(queueA, busyWrites+1)
 	s.wantMapped(1, "before the failure")
 	s.x.files.storeMu.Lock()
-	o, _ := s.x.files.stores.get(keyOf(s.x.queues[queueA], 0))
+	o, _ := s.x.files.stores.Get(keyOf(s.x.queues[queueA], 0))
 	err := unix.Mprotect(o.tail.m.Bytes(), unix.PROT_READ)
 	s.x.files.storeMu.Unlock()
 	must(t, err)

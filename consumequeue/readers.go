@@ -79,7 +79,7 @@ func (f *files) readOrZero(file *os.File, b []byte, off int64) error {
 func (f *files) reader(q *Queue, key fileKey) (*os.File, error) {
 	recreations := f.recreations.Load()
 	f.readMu.Lock()
-	file, ok := f.readers.get(key)
+	file, ok := f.readers.Get(key)
 	closed := f.readClosed
 	f.readMu.Unlock()
 	if ok {
@@ -93,10 +93,13 @@ func (f *files) reader(q *Queue, key fileKey) (*os.File, error) {
 		return nil, err
 	}
 	f.readMu.Lock()
-	other, raced := f.readers.get(key)
+	other, raced := f.readers.Get(key)
 	var evicted *os.File
 	if !raced {
-		evicted, _ = f.readers.put(key, file)
+		if f.readers.Len() == f.maxReaders { // the oldest file is closed outside the lock
+			_, evicted, _ = f.readers.RemoveOldest()
+		}
+		f.readers.Add(key, file)
 	}
 	f.readMu.Unlock()
 	if raced {
@@ -107,7 +110,7 @@ func (f *files) reader(q *Queue, key fileKey) (*os.File, error) {
 		evicted.Close()
 	}
 	// Code that deletes or recreates a file closes the cached reader afterwards. If that happened between the Open and
-	// the put above, it missed this descriptor, so check for both cases here.
+	// the Add above, it missed this descriptor, so check for both cases here.
 	if f.recreations.Load() != recreations {
 		f.closeReader(key) // the next read opens the new file
 	}
@@ -121,7 +124,12 @@ func (f *files) reader(q *Queue, key fileKey) (*os.File, error) {
 func (f *files) closeReader(key fileKey) {
 	f.readMu.Lock()
 	defer f.readMu.Unlock()
-	if file, ok := f.readers.remove(key); ok {
+	f.closeReaderLocked(key)
+}
+
+func (f *files) closeReaderLocked(key fileKey) {
+	if file, ok := f.readers.Peek(key); ok {
+		f.readers.Remove(key)
 		file.Close()
 	}
 }
@@ -129,5 +137,9 @@ func (f *files) closeReader(key fileKey) {
 func (f *files) closeReaders(match func(fileKey) bool) {
 	f.readMu.Lock()
 	defer f.readMu.Unlock()
-	f.readers.removeIf(match, func(file *os.File) { file.Close() })
+	for _, key := range f.readers.Keys() {
+		if match(key) {
+			f.closeReaderLocked(key)
+		}
+	}
 }
