@@ -112,7 +112,7 @@ func flags() *options {
 	flag.DurationVar(&o.flushed, "flushed-seconds", 30*time.Second, "length of a run of which the answers wait for the disk")
 	flag.DurationVar(&o.sustained, "sustained-seconds", time.Minute, "length of a run of send-sustained and send-100")
 	flag.DurationVar(&o.toDisk, "to-disk-seconds", 10*time.Second, "length of a run of send-to-disk, after the disk has begun to write")
-	flag.DurationVar(&o.warmUp, "warm-up", 2*time.Minute, "thrown-away work for a server that gets faster as it runs: JVM, BEAM")
+	flag.DurationVar(&o.warmUp, "warm-up", 2*time.Minute, "thrown-away work for a server that gets faster as it runs, as a JVM does")
 	flag.IntVar(&o.laps, "laps", 10, "laps of a run that has laps")
 	flag.Int64Var(&o.lapMiB, "lap-mib", 200, "size of a lap or of a singly sent backlog in MiB; smaller ones are for trying things out")
 	flag.BoolVar(&o.install, "install", false, "on Debian, as root: install what is missing first, without starting it as a service")
@@ -335,7 +335,7 @@ func compareRates(ctx context.Context, o *options, r *report, me peer, peers []p
 }
 
 func everyPeer() []peer {
-	return []peer{natsPeer{}, redisPeer{}, kafka{}, beanstalkd{}, rabbitMQ{}, rocketMQ{}}
+	return []peer{natsPeer{}, redisPeer{}, kafka{}, rocketMQ{}}
 }
 
 // available returns the requested peers that can run, and installs missing ones with --install. It records in the

@@ -133,12 +133,12 @@ func TestWorkDoesNotApply(t *testing.T) {
 			continue
 		}
 		r := new(report)
-		compare(t.Context(), new(options), r, w, ours{}, []peer{beanstalkd{}, redisPeer{}}, "")
+		compare(t.Context(), new(options), r, w, ours{}, []peer{rocketMQ{}, redisPeer{}}, "")
 		skipped := map[string]string{}
 		for _, result := range r.Results {
 			skipped[result.Peer] = result.Skipped
 		}
-		if len(skipped) != 3 || skipped["beanstalkd"] == "" || skipped["Redis Streams"] != "" || skipped["leasemq"] != "" {
+		if len(skipped) != 3 || skipped["RocketMQ 5"] == "" || skipped["Redis Streams"] != "" || skipped["leasemq"] != "" {
 			t.Errorf("%s: skipped are %q", w.id, skipped)
 		}
 	}
