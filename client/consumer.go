@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leasemq/leasemq/client/internal/flow"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -18,9 +19,6 @@ const (
 	defaultStopWithin = 5 * time.Second
 	// fetchAwait is how long a consumer's pop waits at the broker.
 	fetchAwait = 20 * time.Second
-	// maxJobs is the most messages that a consumer holds, including those whose outcome has yet to be sent or passed to
-	// OnSettled. It equals the number of receipts that a registration can reclaim.
-	maxJobs = protocol.MaxReclaimReceipts
 )
 
 // ConsumerOptions configure a Consumer. Most programs call Client.Work or Client.WorkBatch instead, which set Create.
@@ -152,7 +150,7 @@ func (o ConsumerOptions) withDefaults(c *Client) ConsumerOptions {
 	if o.ConsumerID == "" {
 		o.ConsumerID = newConsumerID()
 	}
-	o.Workers = min(max(o.Workers, 1), maxJobs)
+	o.Workers = min(max(o.Workers, 1), flow.MaxJobs)
 	if o.Batch == 0 {
 		o.Batch = defaultBatch
 	}

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leasemq/leasemq/client/internal/flow"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/testing/testsize"
 	"github.com/leasemq/leasemq/protocol"
@@ -64,7 +65,7 @@ func checkAllocationsPerJob(t *testing.T, answer *protocol.PopAnswer, answerByte
 		ok(t, c.Consumer("g", "t", ConsumerOptions{Prefetch: -1}).Run(ctx, func(_ context.Context, d *Delivery) error {
 			switch handled % perPop { // the jobs of one pop share one ack, however the goroutines are scheduled
 			case 0:
-				time.Sleep(2 * gatherOutcomesFor)
+				time.Sleep(2 * flow.GatherTime)
 			case 1:
 				synctest.Wait()
 			}

@@ -3,6 +3,8 @@ package client
 import (
 	"slices"
 	"time"
+
+	"github.com/leasemq/leasemq/client/internal/flow"
 )
 
 // With ConsumerOptions.BatchWait, free workers leave a partial batch in the buffer until it is due. These collected
@@ -29,15 +31,6 @@ func (r *consumerRun) nextBatch() (n int, isFull bool) {
 	return n, n == r.batch
 }
 
-// collectLimit returns how many jobs at the front of the buffer can be collected for the free workers. It is 0 without
-// BatchWait. The caller holds r.mu.
-func (r *consumerRun) collectLimit() int {
-	if r.batchWait == 0 {
-		return 0
-	}
-	return (r.opts.Workers - r.numBusyWorkers) * r.batch
-}
-
 // deferBatch reports whether the buffer, which is not empty, is a partial batch that should wait for more messages. If
 // so, the keeper wakes the workers when it is due. The caller holds r.mu.
 func (r *consumerRun) deferBatch(now time.Time) bool {
@@ -57,9 +50,6 @@ func (r *consumerRun) deferBatch(now time.Time) bool {
 	return true
 }
 
-// suspectLosses is the number of session losses from which the broker may deliver a message alone.
-const suspectLosses = 2
-
 // batchDue returns when the first batch in the buffer must start. The caller holds r.mu.
 func (r *consumerRun) batchDue(now time.Time) time.Time {
 	if _, isFull := r.nextBatch(); isFull {
@@ -67,7 +57,8 @@ func (r *consumerRun) batchDue(now time.Time) time.Time {
 	}
 	// The batch of a suspect cannot fill, because its session gets nothing else. With a lower limit, a job must not wait
 	// if the next loss would make it dead.
-	losses := min(suspectLosses, r.maxLosses(now)-1)
+	r.lossLimit.refresh(now, r.session)
+	losses := min(flow.SuspectLosses, r.lossLimit.known()-1)
 	due := r.buffer[0].arrivedAt.Add(r.batchWait)
 	for _, j := range r.buffer {
 		if j.mustStart || j.d.SessionLosses >= losses {
@@ -84,7 +75,7 @@ func (r *consumerRun) batchDue(now time.Time) time.Time {
 // were released instead, its next delivery would wait again, and it might never run. The result is false if no worker is
 // free for j, or if this has been tried before. The caller holds r.mu.
 func (r *consumerRun) startBatchEarly(j *job) bool {
-	collected := r.buffer[:min(len(r.buffer), r.collectLimit())]
+	collected := r.buffer[:min(len(r.buffer), r.flow.CollectLimit())]
 	if j.mustStart || !slices.Contains(collected, j) {
 		return false
 	}

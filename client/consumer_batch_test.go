@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/client/internal/flow"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -77,7 +78,7 @@ func TestStuckBatchHandlerReleasesItsPrefetchedMessages(t *testing.T) {
 				for !hung.Load() {
 					s.serve(time.Millisecond, quickBacklog)
 				}
-				s.serve(prefetchTime+2*quickBacklog.roundTrip, quickBacklog)
+				s.serve(flow.PrefetchTime+2*quickBacklog.roundTrip, quickBacklog)
 				after := s.stats()
 				held, released := after.Popped-after.Handled-after.Returned, after.Returned-before.Returned
 				if held != batch || released == 0 {

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/client/internal/flow"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -29,7 +30,7 @@ const (
 	pacedWorkers = 4
 	pacedJob     = 20 * time.Millisecond
 	// usualPop is the size of the largest pop that prefetches 50 ms of work.
-	usualPop = pacedWorkers + pacedWorkers*int(prefetchTime/pacedJob)
+	usualPop = pacedWorkers + pacedWorkers*int(flow.PrefetchTime/pacedJob)
 )
 
 var slowCommits = conditions{roundTrip: time.Millisecond, commit: time.Second}
@@ -151,7 +152,7 @@ func TestSurplusIsReleasedWhenCommitsAreQuickAgain(t *testing.T) {
 		quick := conditions{roundTrip: time.Millisecond}
 		for len(s.serve(time.Millisecond, quick)) == 0 {
 		}
-		s.serve(maxPrefetchWait+10*time.Millisecond, quick)
+		s.serve(flow.MaxPrefetchWait+10*time.Millisecond, quick)
 		stats := s.k.Stats()
 		if held := int(stats.Popped - stats.Handled - stats.Returned); held > usualPop || stats.Returned == 0 {
 			t.Errorf("the consumer holds %d messages and has released %d, want at most %d held", held, stats.Returned, usualPop)

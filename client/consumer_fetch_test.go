@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leasemq/leasemq/client/internal/flow"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -243,7 +244,7 @@ func TestConsumerGivesBackWhatWaitsBehindALongJob(t *testing.T) {
 		s.give("b 1ms", "long 10s", "c 1ms", "d 1ms")
 		s.acked()
 		r, m := s.changed(2)
-		if took := time.Since(at); took != time.Millisecond+prefetchTime { // since the long job began
+		if took := time.Since(at); took != time.Millisecond+flow.PrefetchTime { // since the long job began
 			t.Errorf("given back after %v", took)
 		}
 		for i, want := range []string{"c 1ms", "d 1ms"} {
@@ -335,27 +336,6 @@ func TestNothingIsGivenBackWhileAWorkerIsFree(t *testing.T) {
 		}
 		ok(t, s.stop())
 	})
-}
-
-// Free workers of such a group ask together: a pop for the first one of them has all others wait for its answer.
-func TestFreeWorkersPopTogetherByKey(t *testing.T) {
-	for _, byKey := range []bool{true, false} {
-		r := &consumerRun{k: new(Consumer), opts: &ConsumerOptions{Workers: 3, Prefetch: -1}, batch: 1, session: new(Session)}
-		r.room = make(chan struct{}, 1)
-		r.session.byKey.Store(byKey)
-		r.buffer = []*job{new(job), new(job)}
-		want := 0
-		if !byKey {
-			want = 1
-		}
-		if n := r.roomNow(0).n; n != want {
-			t.Errorf("by key %t: a pop of %d while two messages wait for workers that are free, want %d", byKey, n, want)
-		}
-		r.buffer = nil
-		if n := r.roomNow(0).n; n != 3 {
-			t.Errorf("by key %t: a pop of %d for three free workers", byKey, n)
-		}
-	}
 }
 
 // They ask as soon as the last message of the pop before has begun, however long it runs.

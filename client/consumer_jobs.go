@@ -192,7 +192,7 @@ func (s *runningJobs) withMessageOf(j *job) *job {
 func (r *consumerRun) declineRepeat(i int, now, deadline time.Time) {
 	j := r.buffer[i]
 	r.buffer = slices.Delete(r.buffer, i, i+1)
-	r.numUnseenReleases++
+	r.flow.Declined()
 	j.state, j.outcome = jobFinished, outcome{kind: OutcomeReturned, unseen: true}
 	running, pause := r.running.withMessageOf(j), repeatPause
 	// In a group with a rate, the release refunds the start, and the message gets it again. The other messages of its

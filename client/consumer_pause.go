@@ -11,14 +11,9 @@ func (clientInternals) PauseConsumer(k *Consumer, isPaused bool) {
 	if r := s.run.Load(); r != nil {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.releaseIfPaused()
+		if k.isPaused.Load() {
+			r.releaseUnseen(0, len(r.buffer))
+		}
 		r.signalRoom()
-	}
-}
-
-// releaseIfPaused needs r.mu.
-func (r *consumerRun) releaseIfPaused() {
-	if r.k.isPaused.Load() {
-		r.releaseUnseen(0, len(r.buffer))
 	}
 }

@@ -69,12 +69,11 @@ func (r *consumerRun) revoke(m *revocation) {
 		r.earlyRevocations = r.earlyRevocations[max(len(r.earlyRevocations)-maxEarly, 0):]
 	} else if !j.completed && j.lost == nil {
 		j.lost = m.why
-		if j.state == jobRunning && errors.Is(m.why, ErrReleased) && !j.work.revoked {
-			j.work.revoked = true
-			r.numRevokedHandlers++
+		if j.state == jobRunning && errors.Is(m.why, ErrReleased) {
+			r.flow.CallRevoked(&j.work.flowCall)
 		}
 		if j.state != jobRunning && j.state != jobFinished && errors.Is(m.why, ErrReleased) {
-			r.prefetchReleased = true
+			r.flow.PrefetchRevoked()
 		}
 		if j.state != jobFinished {
 			r.keeper.drop(&j.alarm)

@@ -8,12 +8,15 @@ import (
 	"slices"
 	"time"
 
+	"github.com/leasemq/leasemq/client/internal/flow"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 // settler sends the outcomes of jobs to the broker. Until it is closed, its goroutine sends a request only while no
-// other is in flight, and batches the outcomes that accumulate meanwhile. consumer_trips.go says when acks leave
-// earlier. A run has two settlers, one for acks and one for releases. Neither waits for a renewal in flight: an ack may
+// other is in flight, and batches the outcomes that accumulate meanwhile. The run's flow.Controller says when they
+// wait longer or leave earlier.
+//
+// A run has two settlers, one for acks and one for releases. Neither waits for a renewal in flight: an ack may
 // overtake one, and consumerRun.settle holds a release back until the renewal has ended.
 type settler struct {
 	r    *consumerRun
@@ -54,7 +57,7 @@ func (q *settler) add(j *job) {
 	}
 	j.queued = true
 	q.queue = append(q.queue, j)
-	if q.mayOverlap() {
+	if q == &q.r.acks && !q.closed && q.r.flow.AcksOverlap(len(q.queue), q.numInFlight) {
 		q.exchangeInBackground(q.take())
 		return
 	}
@@ -86,7 +89,7 @@ func (q *settler) run() {
 	for {
 		if q.expectsMore() {
 			select {
-			case <-time.After(gatherOutcomesFor):
+			case <-time.After(flow.GatherTime):
 			case <-q.done:
 			}
 		}
@@ -132,6 +135,42 @@ func (q *settler) exchangeInBackground(c *settlement) {
 	})
 }
 
+// beginAcks submits the queued acks of s for the write of the next request, and reports whether there were any.
+func (r *consumerRun) beginAcks(s *Session) bool {
+	var c *settlement
+	r.mu.Lock()
+	if r.session == s {
+		c = r.acks.take()
+	}
+	r.mu.Unlock()
+	if c == nil {
+		return false
+	}
+	if c.hasBegun = !s.hasOutput(c.leases); c.hasBegun { // live output must arrive before the ack
+		c.beginAck()
+	}
+	r.acks.exchangeInBackground(c)
+	return true
+}
+
+// beginAcksForSave submits the queued acks of s for the write of a save of d, and reports whether there were any. The
+// caller must then wake the link's writer, in case the save cannot be sent.
+func (d *Delivery) beginAcksForSave(s *Session) bool {
+	r := d.run
+	if r == nil {
+		return false
+	}
+	r.mu.Lock()
+	r.flow.Saved()
+	carriesAcks := r.flow.SavesCarryAcks() && !r.acks.closed && len(r.acks.queue) > 0
+	if carriesAcks { // the run may stop without waiting for this handler, but must wait for the acks
+		r.settlers.Add(1)
+		defer r.settlers.Done()
+	}
+	r.mu.Unlock()
+	return carriesAcks && r.beginAcks(s)
+}
+
 // flushOutputs sends the live output of the jobs first, so that readers get the last words of each attempt.
 func (q *settler) flushOutputs(ctx context.Context, c *settlement) {
 	if !c.session.hasOutput(c.leases) {
@@ -143,41 +182,18 @@ func (q *settler) flushOutputs(ctx context.Context, c *settlement) {
 	c.session.flushOutputs(ctx, c.leases)
 }
 
-// A request costs a flush and as much CPU time as several quick jobs. While at least fullRequest prefetched jobs are about
-// to run, a smaller request of acks or failures waits gatherOutcomesFor for their outcomes. A consumer that works
-// off a backlog with whole pops in advance waits until it has backlogRequest acks, even if its buffer is empty for the moment.
-// Acks also wait while so many handlers are running that another should return in that time, provided that the wait is
-// short beside a job: at most 1/slowJobWaits of it.
-const (
-	fullRequest       = 32
-	backlogRequest    = protocol.MaxPopMessages
-	gatherOutcomesFor = time.Millisecond
-	slowJobWaits      = 4
-)
-
 // expectsMore reports whether the next request should wait for more outcomes.
 func (q *settler) expectsMore() bool {
 	r := q.r
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	switch n, perJob := len(q.queue), r.pace.perMessage; {
-	case n == 0, n >= backlogRequest:
+	switch {
+	case len(q.queue) == 0:
 		return false
-	case q != &r.acks: // in an outage, failures come as fast as acks otherwise do
-		return q.queue[0].outcome.kind == OutcomeFailed && n < fullRequest && len(r.buffer) >= fullRequest && !r.byKey()
-	case r.popsCarryAcks() && !r.pace.drained: // the next pop usually takes them before that time is over
-		return true
-	case r.byKey() && !r.pace.full: // the next jobs of their keys may be waiting for these acks
-		return false
-	case n < fullRequest && (len(r.buffer) >= fullRequest || r.expectsSave()):
-		return true
-	case n < fullRequest && perJob >= slowJobWaits*gatherOutcomesFor && perJob <= time.Duration(r.numBusyWorkers)*gatherOutcomesFor:
-		// Under a low limit on leases, the next job would start that much later.
-		return r.session != nil && r.session.maxInFlight/prefetchShare >= fullRequest
+	case q == &r.acks:
+		return r.flow.AcksWait(r.now(), r.facts(), len(q.queue))
 	}
-	// Under a low limit on leases, the next pop may need these acks.
-	return r.pace.full && r.session != nil &&
-		min(r.prefetchLimit(time.Now()), r.session.maxInFlight/prefetchShare) >= backlogRequest
+	return q.queue[0].outcome.kind == OutcomeFailed && r.flow.FailuresWait(r.facts(), len(q.queue))
 }
 
 // takeIfIdle is take for the settler's goroutine. Until the settler is closed, it returns nil while a request is in
@@ -325,7 +341,7 @@ func (q *settler) handleResults(c *settlement) (again bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if q == &r.acks {
-		r.pace.acked(c.took, c.errs[0] == nil)
+		r.flow.AcksAnswered(c.took, c.errs[0] == nil)
 	}
 	var repeat []*job
 	for i, j := range c.jobs {

@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leasemq/leasemq/client/internal/flow"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -89,7 +90,7 @@ func TestConsumerAcksCoalesce(t *testing.T) {
 			s.give(bodies...)
 			synctest.Wait()
 		}
-		time.Sleep(gatherOutcomesFor) // whether the first ACK waits depends on how the workers were scheduled
+		time.Sleep(flow.GatherTime) // whether the first ACK waits depends on how the workers were scheduled
 		for n < 2560 {
 			synctest.Wait()
 			if len(s.by[acks]) != 1 {
@@ -120,7 +121,7 @@ func TestConsumerHoldsNoMoreThanItMay(t *testing.T) {
 		for i := range 256 {
 			bodies = append(bodies, fmt.Sprint("m", i))
 		}
-		for range maxJobs / 256 {
+		for range flow.MaxJobs / 256 {
 			s.give(bodies...)
 		}
 		s.quiet(pops)
@@ -128,7 +129,7 @@ func TestConsumerHoldsNoMoreThanItMay(t *testing.T) {
 		if m := s.give(); m.Max == 0 || int(m.Max) > n { // less what OnSettled was not told of yet
 			t.Errorf("a pop of %d after %d acks", m.Max, n)
 		}
-		for n < maxJobs {
+		for n < flow.MaxJobs {
 			n += len(s.acked())
 		}
 		ok(t, s.stop())
@@ -394,11 +395,11 @@ func TestAckWaitsForOtherOutcomesOnlyWhileManyJobsArePrefetched(t *testing.T) {
 		jobs, wantAcks int
 		wantAfter      time.Duration
 	}{
-		{fullRequest, 1, each},
-		{fullRequest + 2, 4, each + gatherOutcomesFor},
+		{flow.FullRequest, 1, each},
+		{flow.FullRequest + 2, 4, each + flow.GatherTime},
 	} {
 		bubble(t, func(t *testing.T, b *fakeBroker) {
-			s, _ := timed(t, b, ConsumerOptions{Prefetch: 2 * fullRequest}, 10_000)
+			s, _ := timed(t, b, ConsumerOptions{Prefetch: 2 * flow.FullRequest}, 10_000)
 			began := time.Now()
 			s.give(slices.Repeat([]string{"m " + each.String()}, c.jobs)...)
 			acks := len(s.acked())
@@ -413,9 +414,9 @@ func TestAckWaitsForOtherOutcomesOnlyWhileManyJobsArePrefetched(t *testing.T) {
 }
 
 func TestFailureWaitsForOtherOutcomesOnlyWhileManyJobsArePrefetched(t *testing.T) {
-	for jobs, wantFailures := range map[int]int{fullRequest: 1, fullRequest + 2: 4} {
+	for jobs, wantFailures := range map[int]int{flow.FullRequest: 1, flow.FullRequest + 2: 4} {
 		bubble(t, func(t *testing.T, b *fakeBroker) {
-			s := stageFor(t, b, ConsumerOptions{Prefetch: 2 * fullRequest})
+			s := stageFor(t, b, ConsumerOptions{Prefetch: 2 * flow.FullRequest})
 			s.inFlight = 10_000
 			s.run(func(context.Context, *Delivery) error {
 				time.Sleep(300 * time.Microsecond)
@@ -443,19 +444,19 @@ func TestAckWaitsDuringABacklogOnlyIfWholePopsArePrefetched(t *testing.T) {
 		maxInFlight uint32
 		wantAfter   time.Duration
 	}{
-		{backlogRequest - 1, 10_000, each},
-		{backlogRequest, 300, each},
-		{backlogRequest, 10_000, each + gatherOutcomesFor},
+		{flow.BacklogRequest - 1, 10_000, each},
+		{flow.BacklogRequest, 300, each},
+		{flow.BacklogRequest, 10_000, each + flow.GatherTime},
 	} {
 		bubble(t, func(t *testing.T, b *fakeBroker) {
-			s, _ := timed(t, b, ConsumerOptions{Workers: backlogRequest, Prefetch: c.prefetch}, c.maxInFlight)
+			s, _ := timed(t, b, ConsumerOptions{Workers: flow.BacklogRequest, Prefetch: c.prefetch}, c.maxInFlight)
 			began := time.Now()
-			s.give(append(slices.Repeat([]string{"slow 1s"}, backlogRequest-1), "quick "+each.String())...)
+			s.give(append(slices.Repeat([]string{"slow 1s"}, flow.BacklogRequest-1), "quick "+each.String())...)
 			acks := len(s.acked())
 			if took := time.Since(began); took != c.wantAfter {
 				t.Errorf("%+v: the first ack came after %v", c, took)
 			}
-			for acks < backlogRequest {
+			for acks < flow.BacklogRequest {
 				acks += len(s.acked())
 			}
 		})
@@ -465,9 +466,9 @@ func TestAckWaitsDuringABacklogOnlyIfWholePopsArePrefetched(t *testing.T) {
 func TestShutdownDoesNotWaitForMoreOutcomes(t *testing.T) {
 	const each = 300 * time.Microsecond
 	bubble(t, func(t *testing.T, b *fakeBroker) {
-		s, _ := timed(t, b, ConsumerOptions{Prefetch: 2 * fullRequest}, 10_000)
+		s, _ := timed(t, b, ConsumerOptions{Prefetch: 2 * flow.FullRequest}, 10_000)
 		began := time.Now()
-		s.give(slices.Repeat([]string{"m " + each.String()}, fullRequest+2)...)
+		s.give(slices.Repeat([]string{"m " + each.String()}, flow.FullRequest+2)...)
 		time.Sleep(each * 3 / 2)
 		s.cancel()
 		if acks, took := len(s.acked()), time.Since(began); acks != 2 || took != 2*each {
@@ -486,7 +487,7 @@ func TestAckOfASlowJobWaitsOnlyWhileAnotherIsAboutToEnd(t *testing.T) {
 	}{
 		"a lone job":    {},
 		"a few others":  {others: 8},
-		"many others":   {others: 16, wait: gatherOutcomesFor},
+		"many others":   {others: 16, wait: flow.GatherTime},
 		"a key follows": {others: 16, byKey: true},
 		"few leases":    {others: 16, inFlight: 17},
 	} {

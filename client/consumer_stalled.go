@@ -90,7 +90,11 @@ func (r *consumerRun) stalledJobs(s *Session, limit time.Duration) []stalledJob 
 	}
 	// A handler that has lost its lease still occupies a worker. It comes last, because a report may be cut short.
 	var leased, lost []stalledJob
-	for w := r.pace.first; w != nil && now.Sub(w.began) >= limit; w = w.next {
+	for first := range r.jobs.all {
+		w := first.work
+		if first.state != jobRunning || first != w.jobs[0] {
+			continue
+		}
 		idle, note := w.idleTime(now)
 		if idle < limit {
 			continue
