@@ -15,12 +15,18 @@ import (
 // memory until it returns, and the size of a pop says nothing about them. The largest batch can have bodies of 256 KiB.
 const maxBatchExpandedBytes = 64 << 20
 
-// nextBatch returns how many jobs at the front of the buffer the next call of the handler gets, and whether no further
-// job could join them. The caller holds r.mu.
-func (r *consumerRun) nextBatch() (n int, isFull bool) {
-	n = min(len(r.buffer), r.batch)
+// batchPolicy decides which buffered jobs the next call of the handler gets, and when that call must start.
+type batchPolicy struct {
+	size int           // the most messages per call
+	wait time.Duration // how long a partial batch waits, or 0
+}
+
+// next returns how many jobs at the front of the buffer the next call of the handler gets, and whether no further
+// job could join them.
+func (p batchPolicy) next(buffer jobBuffer) (n int, isFull bool) {
+	n = min(len(buffer), p.size)
 	expandedBytes := 0
-	for i, j := range r.buffer[:n] {
+	for i, j := range buffer[:n] {
 		if j.d.hasLargeCompressedBody() {
 			expandedBytes += j.d.expandedBodyBytes()
 		}
@@ -28,16 +34,37 @@ func (r *consumerRun) nextBatch() (n int, isFull bool) {
 			return i, true
 		}
 	}
-	return n, n == r.batch
+	return n, n == p.size
+}
+
+// due returns when the first batch in the buffer must start. maxLosses is the group's limit on session losses.
+func (p batchPolicy) due(buffer jobBuffer, now time.Time, maxLosses int) time.Time {
+	if _, isFull := p.next(buffer); isFull {
+		return now
+	}
+	// The batch of a suspect cannot fill, because its session gets nothing else. With a lower limit, a job must not wait
+	// if the next loss would make it dead.
+	losses := min(flow.SuspectLosses, maxLosses-1)
+	due := buffer[0].arrivedAt.Add(p.wait)
+	for _, j := range buffer {
+		if j.mustStart || j.d.SessionLosses >= losses {
+			return now
+		}
+		if half := j.arrivedAt.Add(j.startBy.Sub(j.arrivedAt) / 2); !j.startBy.IsZero() && half.Before(due) {
+			due = half
+		}
+	}
+	return due
 }
 
 // deferBatch reports whether the buffer, which is not empty, is a partial batch that should wait for more messages. If
 // so, the keeper wakes the workers when it is due. The caller holds r.mu.
 func (r *consumerRun) deferBatch(now time.Time) bool {
-	if r.batchWait == 0 {
+	if r.batches.wait == 0 {
 		return false
 	}
-	due := r.batchDue(now)
+	r.lossLimit.refresh(now, r.session)
+	due := r.batches.due(r.buffer, now, r.lossLimit.known())
 	if !now.Before(due) {
 		r.session.markProgress() // the handler gets the whole of GroupOptions.Stalled
 		r.session.collecting.Store(false)
@@ -48,27 +75,6 @@ func (r *consumerRun) deferBatch(now time.Time) bool {
 		r.keeper.set(alarm, due)
 	}
 	return true
-}
-
-// batchDue returns when the first batch in the buffer must start. The caller holds r.mu.
-func (r *consumerRun) batchDue(now time.Time) time.Time {
-	if _, isFull := r.nextBatch(); isFull {
-		return now
-	}
-	// The batch of a suspect cannot fill, because its session gets nothing else. With a lower limit, a job must not wait
-	// if the next loss would make it dead.
-	r.lossLimit.refresh(now, r.session)
-	losses := min(flow.SuspectLosses, r.lossLimit.known()-1)
-	due := r.buffer[0].arrivedAt.Add(r.batchWait)
-	for _, j := range r.buffer {
-		if j.mustStart || j.d.SessionLosses >= losses {
-			return now
-		}
-		if half := j.arrivedAt.Add(j.startBy.Sub(j.arrivedAt) / 2); !j.startBy.IsZero() && half.Before(due) {
-			due = half
-		}
-	}
-	return due
 }
 
 // startBatchEarly ends the wait of the batch that has the buffered job j, whose lease cannot last much longer. If the job

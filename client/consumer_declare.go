@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"strings"
 	"time"
@@ -79,10 +80,16 @@ func (k *Consumer) declaration(session uint64) *protocol.DeclareRequest {
 // MarkBegun says that k, which does not run yet, replaces a consumer of the same worker that had a session.
 func (clientInternals) MarkBegun(k *Consumer) { k.hasBegun = true }
 
+// declarer sends the declarations of a consumer.
+type declarer struct {
+	k   *Consumer
+	log *slog.Logger
+}
+
 // announce declares before a registration.
-func (r *consumerRun) announce(ctx context.Context, isFirst bool) error {
-	d, hasBegun := r.k.declaration(0), !isFirst || r.k.hasBegun
-	err := r.k.client.admin(ctx, protocol.OpDeclare, d.Validate(), d, new(protocol.DeclareAnswer))
+func (w declarer) announce(ctx context.Context, isFirst bool) error {
+	d, hasBegun := w.k.declaration(0), !isFirst || w.k.hasBegun
+	err := w.k.client.admin(ctx, protocol.OpDeclare, d.Validate(), d, new(protocol.DeclareAnswer))
 	switch {
 	case errors.Is(err, ErrGroupNotFound) && !d.Create: // the registration says what to do
 		return nil
@@ -93,18 +100,19 @@ func (r *consumerRun) announce(ctx context.Context, isFirst bool) error {
 }
 
 // declare declares for a session. It logs each value that does not apply, once for all consumers of the client.
-func (r *consumerRun) declare(ctx context.Context, s *Session) error {
+func (w declarer) declare(ctx context.Context, s *Session) error {
 	ctx, cancel := s.withTimeout(ctx, answerTimeout)
 	defer cancel()
 	var a protocol.DeclareAnswer
-	err := r.k.client.admin(ctx, protocol.OpDeclare, nil, r.k.declaration(s.id), &a)
+	err := w.k.client.admin(ctx, protocol.OpDeclare, nil, w.k.declaration(s.id), &a)
 	for _, x := range a.Overrides {
 		type logged struct {
 			group, topic string
 			protocol.Override
 		}
-		if _, done := r.k.client.declared.LoadOrStore(logged{r.k.group, r.k.topic, x}, true); !done {
-			r.log.Warn("a value that the worker declares does not apply", "setting", x.Subject, "declared", x.Declared, "value", x.Value, "hint", x.Why)
+		if _, done := w.k.client.declared.LoadOrStore(logged{w.k.group, w.k.topic, x}, true); !done {
+			w.log.Warn("a value that the worker declares does not apply",
+				"setting", x.Subject, "declared", x.Declared, "value", x.Value, "hint", x.Why)
 		}
 	}
 	return err
@@ -112,11 +120,11 @@ func (r *consumerRun) declare(ctx context.Context, s *Session) error {
 
 // keepDeclared repeats the declaration of a session and the list of its tasks, until the session ends. err is the result of its
 // first declaration.
-func (r *consumerRun) keepDeclared(s *Session, err error) {
-	for wait := (backOff{}); ; err = r.declare(s.ctx, s) {
+func (w declarer) keepDeclared(s *Session, err error) {
+	for wait := (backOff{}); ; err = w.declare(s.ctx, s) {
 		var retry <-chan time.Time
 		_, refused := errors.AsType[*StatusError](err)
-		switch tasksErr := r.k.declareTasks(s); {
+		switch tasksErr := w.k.declareTasks(s); {
 		case errors.Is(tasksErr, ErrTopicNotFound), errors.Is(tasksErr, ErrDraining): // the first pop may have yet to create the topic
 			retry = time.After(wait.next())
 		case refused:

@@ -4,6 +4,8 @@ import (
 	"log/slog"
 	"slices"
 	"time"
+
+	"github.com/leasemq/leasemq/protocol"
 )
 
 type jobState uint8
@@ -106,6 +108,16 @@ func (l *jobList) all(yield func(*job) bool) {
 		}
 		j = newer
 	}
+}
+
+// withLease returns the job with the lease that m identifies, or nil.
+func (l *jobList) withLease(m *protocol.Cancelled) *job {
+	for j := range l.all {
+		if d := j.lease; d.Token == m.Token && d.Offset == m.Offset && d.Queue == int(m.Queue) && d.Topic == m.Topic {
+			return j
+		}
+	}
+	return nil
 }
 
 // recycle keeps j for reuse if it ended in the usual way: its handler returned nil, and the broker has just confirmed

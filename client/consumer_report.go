@@ -194,6 +194,23 @@ func (x *event) write(log *slog.Logger) {
 	log.LogAttrs(context.Background(), x.level, what, attrs...)
 }
 
+// retryLog logs the errors of a request that is retried. It is not safe for concurrent use.
+type retryLog struct {
+	log  *slog.Logger
+	last string
+}
+
+// add logs err, unless it has the same text as the previous one.
+func (l *retryLog) add(what string, err error) {
+	if text := err.Error(); text != l.last {
+		l.last = text
+		l.log.Warn(what, "error", err)
+	}
+}
+
+// reset records a success, after which the same error is logged again.
+func (l *retryLog) reset() { l.last = "" }
+
 // notifier calls OnSettled for one message at a time. It has its own goroutine, so that handlers do not wait for it.
 type notifier struct {
 	call    func(d *Delivery, err error) // OnSettled; may be nil

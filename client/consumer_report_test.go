@@ -274,3 +274,16 @@ func TestNothingWaitsForTheLog(t *testing.T) {
 		}
 	})
 }
+
+func TestRetryLogSkipsARepeatedErrorUntilASuccess(t *testing.T) {
+	var l logged
+	retries := retryLog{log: l.logger()}
+	for _, text := range []string{"full", "full", "down"} {
+		retries.add("cannot pop", errors.New(text))
+	}
+	retries.reset()
+	retries.add("cannot pop", errors.New("down"))
+	if lines := l.of("cannot pop"); len(lines) != 3 {
+		t.Errorf("the log has %v, want full once and down twice", lines)
+	}
+}

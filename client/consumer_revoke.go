@@ -64,7 +64,7 @@ const maxEarly = 64
 func (r *consumerRun) revoke(m *revocation) {
 	var due dueList
 	r.mu.Lock()
-	if j := r.jobOf(&m.Cancelled); j == nil {
+	if j := r.jobs.withLease(&m.Cancelled); j == nil {
 		r.earlyRevocations = append(r.earlyRevocations, *m)
 		r.earlyRevocations = r.earlyRevocations[max(len(r.earlyRevocations)-maxEarly, 0):]
 	} else if !j.completed && j.lost == nil {
@@ -83,16 +83,6 @@ func (r *consumerRun) revoke(m *revocation) {
 	}
 	r.mu.Unlock()
 	due.run(r)
-}
-
-// jobOf returns the job with the lease that m identifies, or nil. The caller holds r.mu.
-func (r *consumerRun) jobOf(m *protocol.Cancelled) *job {
-	for j := range r.jobs.all {
-		if d := j.lease; d.Token == m.Token && d.Offset == m.Offset && d.Queue == int(m.Queue) && d.Topic == m.Topic {
-			return j
-		}
-	}
-	return nil
 }
 
 // wasCancelled reports whether the message of j was cancelled with Client.CancelJob.

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"math"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -72,16 +71,16 @@ const newTopicQueues = 8
 
 // createTopicWithPriorities creates a missing topic before the first pop would create it without priorities. If the
 // user may not do that, it leaves the topic to the pop, which also reports the errors that end the run.
-func (r *consumerRun) createTopicWithPriorities(ctx context.Context) {
+func (k *Consumer) createTopicWithPriorities(ctx context.Context, logRetry func(string, error)) {
 	var wait backOff
-	for r.k.lookForTopic(ctx) != nil {
-		err := r.k.client.CreateTopicWith(ctx, r.k.topic, TopicOptions{Queues: newTopicQueues, Priorities: true})
+	for k.lookForTopic(ctx) != nil {
+		err := k.client.CreateTopicWith(ctx, k.topic, TopicOptions{Queues: newTopicQueues, Priorities: true})
 		e, refused := errors.AsType[*StatusError](err)
 		final := []Status{StatusTopicExists, StatusNotAllowed, StatusInvalid}
 		if err == nil || ctx.Err() != nil || endsRun(err) || refused && slices.Contains(final, e.Status) {
 			return
 		}
-		r.logRetry("cannot create the topic", err)
+		logRetry("cannot create the topic", err)
 		pause(ctx, wait.next())
 	}
 }
@@ -166,91 +165,4 @@ func nameHint(kind, name, other string, names []string) string {
 		return fmt.Sprintf("%s is a %s: are group and topic swapped?", other, kind)
 	}
 	return ""
-}
-
-// Order by key needs both an ordered group and messages with an order key. With only one of them, messages run out of
-// order without any error, so Run logs one warning for each of the two mistakes.
-
-// orderChecks records which mistakes a run has looked into. Only the goroutine of Run uses it.
-type orderChecks struct{ group, key bool }
-
-// checkOrder looks for messages whose keys do not give them the order that their sender probably expects.
-func (r *consumerRun) checkOrder(ctx context.Context, s *Session, deliveries []*Delivery) {
-	byKey := s.byKey.Load()
-	for _, d := range deliveries {
-		switch {
-		case d.hasOrderKey && !byKey:
-			r.checkGroupIsOrdered(ctx)
-		case !d.hasOrderKey && byKey && d.hasKey && !r.orderChecks.key:
-			r.orderChecks.key = true
-			r.warnIf(ctx, func(rules *protocol.GroupRules) bool { return rules.Ordered },
-				"a message has a Key but no OrderKey, so the ordered group does not keep it in order",
-				"send it with an order key: Message.OrderKey in Go, order_key in Python, or leasemq send --order-key")
-		}
-	}
-}
-
-// checkGroupIsOrdered warns if the group has no order. A group that is fair or limits its keys is a mistake only for a
-// consumer that has asked for order. A consumer that has asked for fairness is warned about that rule instead.
-func (r *consumerRun) checkGroupIsOrdered(ctx context.Context) {
-	// The copies of dead letters have order keys only because their originals had.
-	if r.orderChecks.group || !r.opts.Ordered && !r.opts.Fair && strings.HasPrefix(r.k.topic, protocol.DeadLetterPrefix) {
-		return
-	}
-	r.orderChecks.group = true
-	if r.opts.Fair {
-		r.warnIf(ctx, func(rules *protocol.GroupRules) bool { return !rules.Fair },
-			"the group is not fair, so the backlog of one OrderKey can delay the others",
-			"run leasemq group update "+r.k.group+" --fair")
-		return
-	}
-	unordered := func(rules *protocol.GroupRules) bool {
-		return !rules.Ordered && (r.opts.Ordered || !rules.Fair && rules.MaxPerKey == 0 && rules.MaxKeyRate == 0)
-	}
-	r.warnIf(ctx, unordered, "the group is not ordered, so messages with the same OrderKey can run out of order",
-		"run leasemq group update "+r.k.group+" --ordered")
-}
-
-// checkProfile warns if the consumer has a profile, but the group was created without one, as by a first pop. A client
-// checks each group once, because "leasemq work" starts a consumer for each of its processes.
-func (r *consumerRun) checkProfile(ctx context.Context) {
-	profile, err := protocol.ProfileNamed(r.opts.Profile)
-	if err != nil { // the consumer has no profile
-		return
-	}
-	if _, checked := r.k.client.checkedProfiles.LoadOrStore(r.k.group, true); checked {
-		return
-	}
-	r.warnIf(ctx, func(rules *protocol.GroupRules) bool { return !rules.Assigned && hasOnlyDefaults(rules, profile) },
-		"the group was created without the profile "+profile.Name+", so a job that keeps failing is retried forever",
-		"run leasemq group update "+r.k.group+" --profile "+profile.Name+"; a worker's profile fills only a group that version 0.12 or later has created, and needs the right to consume all of its topics")
-}
-
-// hasOnlyDefaults reports whether each rule that profile would set has its default value. Applying the profile then
-// overrides no choice of an operator.
-func hasOnlyDefaults(rules *protocol.GroupRules, profile *protocol.Profile) bool {
-	defaults := protocol.GroupRules{}.WithDefaults()
-	for i := range protocol.Rules {
-		if x := &protocol.Rules[i]; x.Get(&profile.Rules) != 0 && x.Get(rules) != x.Get(&defaults) {
-			return false
-		}
-	}
-	return true
-}
-
-// warnIf logs a warning if the rules of the group confirm a mistake. It asks the broker in the background, because the
-// rules may have changed since the session last heard of them.
-func (r *consumerRun) warnIf(ctx context.Context, mistaken func(*protocol.GroupRules) bool, what, hint string) {
-	r.logWriters.Go(func() {
-		ctx, stop := outlast(ctx, outcomeGrace) // a short run is warned, too
-		defer stop()
-		ctx, cancel := context.WithTimeout(ctx, answerTimeout)
-		defer cancel()
-		switch g, err := r.k.client.showGroup(ctx, r.k.group); {
-		case err == nil && mistaken(&g.Rules):
-			r.log.Warn(what, "hint", hint)
-		case err != nil:
-			r.log.Debug("cannot check the rules of the group", "error", err)
-		}
-	})
 }

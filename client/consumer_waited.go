@@ -21,29 +21,41 @@ func (c *Client) jobWaited(m protocol.JobWaited) {
 	}
 }
 
-// noteWait logs why a job has waited. If the run has no such job yet, it remembers the push for reportEarlyWaits.
 func (r *consumerRun) noteWait(m protocol.JobWaited) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.reportWait(m) {
-		r.earlyWaits = append(r.earlyWaits, m)
-		r.earlyWaits = r.earlyWaits[max(len(r.earlyWaits)-maxEarly, 0):]
+	r.waits.pushed(m)
+}
+
+// waitReports logs why jobs have waited. The push can be processed before the pop that has its job. The lock of jobs
+// guards it.
+type waitReports struct {
+	jobs    *jobList
+	reports *reporter
+	early   []protocol.JobWaited // the pushes whose jobs have not arrived; at most maxEarly
+}
+
+// pushed logs m, or remembers it if its job has not arrived.
+func (w *waitReports) pushed(m protocol.JobWaited) {
+	if !w.report(m) {
+		w.early = append(w.early, m)
+		w.early = w.early[max(len(w.early)-maxEarly, 0):]
 	}
 }
 
-// reportEarlyWaits follows the pop that has delivered popped, before a worker can finish those jobs. It forgets the pushes
-// about older leases, whose jobs were finished before the push arrived. The caller holds r.mu.
-func (r *consumerRun) reportEarlyWaits(popped []*Delivery) {
-	r.earlyWaits = slices.DeleteFunc(r.earlyWaits, func(m protocol.JobWaited) bool {
-		return r.reportWait(m) || len(popped) > 0 && m.Token < popped[0].Token
+// popped is called when deliveries have become jobs, before a worker can finish them. It forgets the pushes about older
+// leases, whose jobs were finished before the push arrived.
+func (w *waitReports) popped(deliveries []*Delivery) {
+	w.early = slices.DeleteFunc(w.early, func(m protocol.JobWaited) bool {
+		return w.report(m) || len(deliveries) > 0 && m.Token < deliveries[0].Token
 	})
 }
 
-// reportWait logs m, and returns false if the run does not have its job. The caller holds r.mu.
-func (r *consumerRun) reportWait(m protocol.JobWaited) bool {
-	for j := range r.jobs.all {
+// report logs m, and returns false if there is no such job.
+func (w *waitReports) report(m protocol.JobWaited) bool {
+	for j := range w.jobs.all {
 		if d := j.lease; d.Token == m.Token && d.Offset == m.Offset && d.Queue == int(m.Queue) {
-			r.reports.add(slog.LevelWarn, "a job has waited before this attempt", j.d,
+			w.reports.add(slog.LevelWarn, "a job has waited before this attempt", j.d,
 				fmt.Sprintf("its workers have stopped %d times in a row while they ran it", m.Interruptions), "")
 			return true
 		}

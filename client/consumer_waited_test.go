@@ -8,12 +8,12 @@ import (
 )
 
 func TestAPushAboutTheWaitOfAFinishedJobIsForgottenAtTheNextPop(t *testing.T) {
-	var r consumerRun
+	w := waitReports{jobs: new(jobList)}
 	finished, coming := protocol.JobWaited{Token: 1}, protocol.JobWaited{Token: 3}
-	r.noteWait(finished)
-	r.noteWait(coming)
-	r.reportEarlyWaits([]*Delivery{{Token: 2}})
-	if !slices.Equal(r.earlyWaits, []protocol.JobWaited{coming}) {
-		t.Errorf("the run remembers %+v", r.earlyWaits)
+	w.pushed(finished)
+	w.pushed(coming)
+	w.popped([]*Delivery{{Token: 2}})
+	if !slices.Equal(w.early, []protocol.JobWaited{coming}) {
+		t.Errorf("the remembered pushes are %+v", w.early)
 	}
 }
