@@ -133,7 +133,7 @@ func recordVersion(t testing.TB, rec mmaplog.Record) uint32 {
 		return 15
 	case codec.TypeBlock, codec.TypeBlockCopy:
 		return 16
-	case codec.TypeKeyOverride:
+	case codec.TypeKeyOverride, codec.TypeBooking:
 		return 16
 	case codec.TypeKeyRate, codec.TypeOtherSites:
 		return 15
@@ -242,7 +242,7 @@ func rowVersion(kind codec.RowKind) uint32 {
 		return 12
 	case kind == codec.RowKeyRecord:
 		return 13
-	case kind == codec.RowKeyOverride, kind == codec.RowKeyWindow:
+	case kind == codec.RowKeyOverride, kind == codec.RowKeyWindow, kind == codec.RowAccount:
 		return 16
 	case kind == codec.RowCheckpointSums, kind == codec.RowKeyRate, kind == codec.RowOtherSites, kind == codec.RowSources:
 		return 15

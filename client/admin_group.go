@@ -82,6 +82,11 @@ type GroupOptions struct {
 	// Burst is how many messages MaxRate lets start at once after an idle time, and KeyBurst is the same for the rate of
 	// each key, including a key's own. No period has more starts than its rate. Default: 1, which is even spacing.
 	Burst, KeyBurst int
+	// Budget is how many units, such as tokens, the group's jobs may book in any BudgetPer, which is from 1 s to 30 days.
+	// KeyBudget is the same for the jobs of each order key, and KeyBudgetPer is at most an hour. A budget needs its
+	// period. Default: no budget. In an update, a negative value removes one.
+	Budget, KeyBudget       int
+	BudgetPer, KeyBudgetPer time.Duration
 	// Assigned assigns each queue to one consumer, which reads it in order and commits offsets; see
 	// Consumer.RunAssigned. Unassigned turns that off in an update. The mode can change only while the group has no
 	// consumer. Move is how long a consumer has to hand over a queue. Default: 30 s.
@@ -188,6 +193,9 @@ func (c *Client) putGroup(ctx context.Context, op protocol.Opcode, name string, 
 // rules converts o to GroupRules. Each option sets the rule with the same field name, ignoring the suffix Ms. The
 // request's Validate checks the values later.
 func (o *GroupOptions) rules(op protocol.Opcode) (r protocol.GroupRules, err error) {
+	if o.Budget > 0 && o.BudgetPer == 0 || o.KeyBudget > 0 && o.KeyBudgetPer == 0 {
+		return r, invalid(op, "a budget needs its period: set BudgetPer beside Budget, and KeyBudgetPer beside KeyBudget")
+	}
 	options, fields := reflect.ValueOf(o).Elem(), reflect.TypeFor[protocol.GroupRules]()
 	for i := range protocol.Rules { // in the order of the fields
 		x := &protocol.Rules[i]

@@ -51,6 +51,9 @@ type GroupRules struct {
 	MaxRate, RatePerMs    uint32 // a MaxRate of 0 means no limit
 	Burst, KeyBurst       uint32 // 1 means even spacing
 
+	Budget, BudgetPerMs       uint32 // a Budget of 0 means none
+	KeyBudget, KeyBudgetPerMs uint32
+
 	Assigned bool
 	MoveMs   uint32
 

@@ -70,6 +70,8 @@ var documented = []struct {
 	{name: "BACKUP, type 44; row 44, BACKUP", value: Backup{}},
 	{name: "KEY_HOLDS, type 86; row 86, KEY_HOLDS", value: KeyHolds{}},
 	{name: "KEY_START, type 87; row 25, KEY_START", value: KeyStartRow{}},
+	{name: "BOOKING, type 23", value: Booking{}},
+	{name: "row 160, ACCOUNT", value: AccountRow{}},
 	{name: "row 159, KEY_WINDOW", value: KeyWindowRow{}},
 	{name: "LEASE_KEYS, type 88", value: LeaseKeys{}},
 	{name: "FORGET, type 96", value: Forget{}},

@@ -300,6 +300,7 @@ func vectors() []vector {
 			Op: OpUpdate, Group: 0x01020304, Running: 0x11121314, PerSecond: 0x21222324, Key: []byte("customer 7"),
 		}}),
 		stateVector("KEY_OVERRIDE", &KeyOverride{
+			Budget: 0x61626364, BudgetPeriodMs: 0x71727374,
 			Group: 0x01020304, Running: 0x11121314, Starts: 0x21222324, PeriodMs: 0x31323334,
 			PauseEndMs: 0x4142434445464748, Key: []byte("customer 7"),
 		}),
@@ -357,6 +358,14 @@ func vectors() []vector {
 			{NewMessageID(0x01020304, 0x1112131415161718), 0x2122, ResultLost, 0x3132333435363738, 0x4142434445464748, 0x5152535455565758},
 		}}),
 		stateVector("row ENDINGS", &EndingsRow{Marks: []EndingMark{{0x0102, MarkCancelled, 0x1112131415161718}}}),
+		stateVector("BOOKING", &Booking{
+			Op: BookingMade, Group: 0x01020304, Key: 0x1112131415161718, Units: 0x21222324, AtMs: 0x3132333435363738,
+			Job: JobPlace{Sub: 0x41424344, Queue: 0x5152, Offset: 0x6162636465666768},
+		}),
+		stateVector("row ACCOUNT", &AccountRow{
+			Group: 0x01020304, Key: 0x1112131415161718, LatestMs: 0x2122232425262728, Sizes: []uint32{0x31323334},
+			Booked: []BookedUnits{{AtMs: 0x4142434445464748, Units: 0x5152535455565758}},
+		}),
 		stateVector("row KEY_WINDOW", &KeyWindowRow{
 			Group: 0x01020304, Key: 0x1112131415161718, SinceMs: 0x2122232425262728,
 			Starts: []CountedStarts{{UntilMs: 0x3132333435363738, Units: 0x4142434445464748}},

@@ -17,7 +17,10 @@ type KeyOverride struct {
 	Starts     uint32 // maximum number of starts per period; 0 for the group's rate, and math.MaxUint32 for none
 	PeriodMs   uint32 // 0 for a second
 	PauseEndMs uint64 // on the delay clock; 0 if the key is not paused, and math.MaxUint64 if the pause has no end
-	Key        []byte
+	// Budget is the units per BudgetPeriodMs. It is 0 for the budget that the group gives to each key, and
+	// math.MaxUint32 for none.
+	Budget, BudgetPeriodMs uint32
+	Key                    []byte
 }
 
 // Type returns TypeKeyOverride.
@@ -27,13 +30,14 @@ func (*KeyOverride) Type() Type { return TypeKeyOverride }
 func (r *KeyOverride) Append(dst []byte) []byte {
 	dst = le.AppendUint32(le.AppendUint32(dst, r.Group), r.Running)
 	dst = le.AppendUint32(le.AppendUint32(dst, r.Starts), r.PeriodMs)
-	return appendShort(le.AppendUint64(dst, r.PauseEndMs), r.Key)
+	dst = le.AppendUint32(le.AppendUint64(dst, r.PauseEndMs), r.Budget)
+	return appendShort(le.AppendUint32(dst, r.BudgetPeriodMs), r.Key)
 }
 
 // Decode decodes a payload. Key points into b.
 func (r *KeyOverride) Decode(b []byte) error {
 	f := fields{b: b}
 	r.Group, r.Running, r.Starts, r.PeriodMs = f.u32(), f.u32(), f.u32(), f.u32()
-	r.PauseEndMs, r.Key = f.u64(), f.short()
+	r.PauseEndMs, r.Budget, r.BudgetPeriodMs, r.Key = f.u64(), f.u32(), f.u32(), f.short()
 	return f.end()
 }

@@ -67,7 +67,7 @@ func stateRecords() []stateRecord {
 		new(Site), new(OtherSites),
 		new(UniqueRule), new(TaskGroups), new(KeyTagRow), new(KeyClassRow), new(TakenKeyRow), new(KeyRecordRow), new(StepsExpire), new(FlaggedStepRow), new(FinishedJobRow), new(FinishedStepRow),
 		new(JobTriesRow), new(StepTriesRow),
-		new(KeyOverride),
+		new(KeyOverride), new(Booking), new(AccountRow),
 		new(StepOutputRow),
 		new(TracedAttempts), new(TracedHistory), new(PastAttemptsRow), new(RetriedRow), new(CheckpointSumsRow),
 		new(TooLate), new(Result), new(ResultsRow),

@@ -143,6 +143,8 @@ func NewStateRecord(t Type) StateRecord {
 		return new(SessionOwner)
 	case TypeStatedRules:
 		return new(StatedRules)
+	case TypeBooking:
+		return new(Booking)
 	case TypeKeyOverride:
 		return new(KeyOverride)
 	case TypeKeyRate:

@@ -57,6 +57,7 @@ func (t *Table) grantKeyed(g *grantBatch, ci uint32, run *codec.GrantRun, keys [
 		t.joinKey(i, key)
 		if t.entries.At(i).state == leased {
 			t.Keys.ChargeStart(t.keyQueueOf(i), g.startMs, g.refundable)
+			t.Keys.NoteLeased(c.keys, run.Offset+uint64(k), g.startMs)
 		}
 	}
 }

@@ -24,13 +24,16 @@ func (w *rowWriter) keyLimits() {
 	}
 }
 
-// keyStarts writes the earliest next start of each rate-limited key, and the recent starts of those with a burst.
+// keyStarts writes what keys and groups have used of their rates and budgets.
 func (w *rowWriter) keyStarts() {
 	for _, row := range w.v.keys.Starts() {
 		w.row(codec.RowKeyStart, row.Append(w.buf))
 	}
 	for _, row := range w.v.keys.Windows() {
 		w.row(codec.RowKeyWindow, row.Append(w.buf))
+	}
+	for _, row := range w.v.keys.Accounts.Rows() {
+		w.row(codec.RowAccount, row.Append(w.buf))
 	}
 }
 
@@ -74,7 +77,7 @@ func (w *rowWriter) keys(ci uint32) {
 	}
 }
 
-// keyRow loads a row of kind RowKeys, RowKeyLimit, RowKeyRate, RowKeyOverride, RowKeyStart, RowKeyWindow or RowKeyHolds.
+// keyRow loads a row that belongs to Table.Keys.
 func (l *Loader) keyRow(kind codec.RowKind, b []byte) error {
 	t := l.t
 	switch kind {
@@ -113,6 +116,15 @@ func (l *Loader) keyRow(kind codec.RowKind, b []byte) error {
 		}
 		if !t.Keys.LoadWindow(&r) {
 			return fmt.Errorf("invalid window row for key %016x of group %d", r.Key, r.Group)
+		}
+		return nil
+	case codec.RowAccount:
+		var r codec.AccountRow
+		if err := r.Decode(b); err != nil {
+			return err
+		}
+		if !t.Keys.Bookings.Load(&r) {
+			return fmt.Errorf("invalid account row for key %016x of group %d", r.Key, r.Group)
 		}
 		return nil
 	case codec.RowKeyHolds:

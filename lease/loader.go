@@ -93,7 +93,7 @@ func (l *Loader) Row(kind codec.RowKind, b []byte) error {
 		}
 		return l.countUnseen(&l.unseen)
 	case codec.RowKeys, codec.RowKeyLimit, codec.RowKeyRate, codec.RowKeyOverride, codec.RowKeyStart, codec.RowKeyHolds,
-		codec.RowKeyWindow:
+		codec.RowKeyWindow, codec.RowAccount:
 		return l.keyRow(kind, b)
 	case codec.RowNotes:
 		var r codec.NotesRow

@@ -86,6 +86,44 @@ func (m *BeginBackupRequest) Decode(b []byte) error {
 }
 
 // Append appends the encoded body to dst.
+func (m *BookAnswer) Append(dst []byte) []byte {
+	dst = appendU32(dst, m.RetryMs)
+	dst = appendU64(dst, m.AtMs)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *BookAnswer) Decode(b []byte) error {
+	r := reader{b: b, body: "BOOK answer"}
+	m.RetryMs = r.u32("retry ms")
+	m.AtMs = r.u64("at ms")
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
+func (m *BookRequest) Append(dst []byte) []byte {
+	dst = appendU64(dst, m.Session)
+	dst = appendU32(dst, m.Number)
+	dst = appendU32(dst, m.Units)
+	dst = appendBool(dst, m.Withdraw)
+	dst = appendShort(dst, m.Key)
+	dst = appendShort(dst, m.Receipt)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *BookRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "BOOK request"}
+	m.Session = r.u64("session")
+	m.Number = r.u32("number")
+	m.Units = r.u32("units")
+	m.Withdraw = r.bool("withdraw")
+	r.text("key", MaxFieldBytes, &m.Key)
+	m.Receipt = r.short("receipt")
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
 func (m *CancelAnswer) Append(dst []byte) []byte {
 	dst = append(dst, uint8(m.State))
 	dst = append(dst, m.MessageID[:]...)
@@ -257,6 +295,9 @@ func (m *ChangeLimitsRequest) Append(dst []byte) []byte {
 	dst = appendShort(dst, m.Group)
 	dst = appendShort(dst, m.Key)
 	dst = appendBool(dst, m.WholeGroup)
+	dst = appendBool(dst, m.SetBudget)
+	dst = appendU32(dst, m.Budget)
+	dst = appendU32(dst, m.BudgetPeriodMs)
 	return dst
 }
 
@@ -272,6 +313,9 @@ func (m *ChangeLimitsRequest) Decode(b []byte) error {
 	r.text("group", MaxWireNameBytes, &m.Group)
 	r.text("key", MaxFieldBytes, &m.Key)
 	m.WholeGroup = r.bool("whole group")
+	m.SetBudget = r.bool("set budget")
+	m.Budget = r.u32("budget")
+	m.BudgetPeriodMs = r.u32("budget period ms")
 	return r.done()
 }
 
@@ -459,6 +503,27 @@ func (m *CompareSitesRequest) Decode(b []byte) error {
 	}
 	r.list = ""
 	r.text("proof", MaxFieldBytes, &m.Proof)
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
+func (m *CorrectBookingRequest) Append(dst []byte) []byte {
+	dst = appendU64(dst, m.AtMs)
+	dst = appendU32(dst, m.Booked)
+	dst = appendU32(dst, m.Used)
+	dst = appendShort(dst, m.Group)
+	dst = appendShort(dst, m.Key)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *CorrectBookingRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "CORRECT_BOOKING request"}
+	m.AtMs = r.u64("at ms")
+	m.Booked = r.u32("booked")
+	m.Used = r.u32("used")
+	r.text("group", MaxWireNameBytes, &m.Group)
+	r.text("key", MaxFieldBytes, &m.Key)
 	return r.done()
 }
 
@@ -2223,6 +2288,10 @@ func (m *ListKeysAnswer) Append(dst []byte) []byte {
 		dst = appendBool(dst, x.OwnRate)
 		dst = appendU32(dst, x.MostAtOnce)
 		dst = appendU64(dst, x.PauseMs)
+		dst = appendBool(dst, x.OwnBudget)
+		dst = appendU32(dst, x.Budget)
+		dst = appendU32(dst, x.BudgetPeriodMs)
+		dst = appendU64(dst, x.Booked)
 	}
 	return dst
 }
@@ -2258,7 +2327,7 @@ func (m *ListKeysAnswer) Decode(b []byte) error {
 	if len(r.b) == 0 {
 		m.Overrides = m.Overrides[:0]
 	} else {
-		m.Overrides = resize(m.Overrides, r.count("overrides", 14, 0))
+		m.Overrides = resize(m.Overrides, r.count("overrides", 31, 0))
 		for i := range m.Overrides {
 			r.entry("overrides", i)
 			x := &m.Overrides[i]
@@ -2266,6 +2335,10 @@ func (m *ListKeysAnswer) Decode(b []byte) error {
 			x.OwnRate = r.bool("own rate")
 			x.MostAtOnce = r.u32("most at once")
 			x.PauseMs = r.u64("pause ms")
+			x.OwnBudget = r.bool("own budget")
+			x.Budget = r.u32("budget")
+			x.BudgetPeriodMs = r.u32("budget period ms")
+			x.Booked = r.u64("booked")
 		}
 		if len(m.Overrides) == 0 {
 			r.fail(Invalid, "overrides", 0, "is present but empty")

@@ -45,18 +45,23 @@ type ListKeysAnswer struct {
 	Rows []KeyRow
 	// PeriodsMs has the period of each row's rate, or is empty if all are one second. It needs version 2.
 	PeriodsMs []uint32
-	// Overrides has an entry for each row, or is empty if no row is Own. It needs version 3.
+	// Overrides has an entry for each row, or is empty if no row is Own or has a budget. It needs version 3.
 	Overrides []KeyOverride
 }
 
 // KeyOverride says what sets the key of a KeyRow apart from the other keys of its group.
 //
-//wire:layout OwnRunning OwnRate MostAtOnce PauseMs
+//wire:layout OwnRunning OwnRate MostAtOnce PauseMs OwnBudget Budget BudgetPeriodMs Booked
 type KeyOverride struct {
 	OwnRunning bool   // the limit on leased messages is the key's own
 	OwnRate    bool   // the rate is the key's own
 	MostAtOnce uint32 // as in the row, but not 0 during a pause
 	PauseMs    uint64 // the remaining time of the key's pause, PauseForever, or 0
+
+	OwnBudget      bool   // the budget is the key's own
+	Budget         uint32 // the units per BudgetPeriodMs, whether they are the key's own or not; 0 for no budget
+	BudgetPeriodMs uint32
+	Booked         uint64 // the units that count against that budget now
 }
 
 // MaxListedKeys is the maximum number of keys without their own limits in a LIST_KEYS answer.

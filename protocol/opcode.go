@@ -112,6 +112,8 @@ const (
 	OpListTasks    Opcode = 0x79
 
 	OpListBlockedKeys Opcode = 0x7b
+	OpBook            Opcode = 0x6c
+	OpCorrectBooking  Opcode = 0x6d
 	OpChangeLimits    Opcode = 0x6b
 
 	OpOpenWill Opcode = 0x7d

@@ -141,6 +141,9 @@ var opcodeTable = [256]opcodeRow{
 	OpKeepFilter:  {name: "KEEP_FILTER", traits: writes | repeatable, action: "group filter"},
 	OpShowSources: {name: "SHOW_SOURCES", traits: repeatable},
 
+	OpBook:           {name: "BOOK", traits: writes | ofSession | repeatable | unthrottled},
+	OpCorrectBooking: {name: "CORRECT_BOOKING", traits: writes},
+
 	OpReportRunning: {name: "REPORT_RUNNING", traits: ofSession | repeatable | unthrottled},
 	OpListRunning:   {name: "LIST_RUNNING", traits: repeatable | listAnswer},
 

@@ -51,7 +51,7 @@ func TestRowsOfOpcodesAreConsistent(t *testing.T) {
 		OpRegister, OpUnregister, OpPop, OpAck, OpChangeInvisible, OpCheckpoint, OpJoinTopic, OpGiveUpQueues,
 		OpCommitOffset, OpFail, OpFinish, OpRetryDead, OpDropDead, OpChangeOpen, OpBeginBackup, OpStep, OpSignal,
 		OpStateRules, OpDeclare, OpHandBack, OpKeepFilter,
-		OpPutUniqueRules, OpHoldKey,
+		OpPutUniqueRules, OpHoldKey, OpBook,
 		OpSetShards,
 	}
 	all := layouts(t)
@@ -72,7 +72,8 @@ func TestRowsOfOpcodesAreConsistent(t *testing.T) {
 		check(!changes || op.Repeatable() == slices.Contains(idempotent, op), "only idempotent writes are repeated")
 		check(changes || op.Repeatable() || op == OpHello || op == OpLogin || op == OpProgress || op == OpEndWait ||
 			op == OpOpenWill || op == OpWill, "a read is repeated")
-		check(!op.Writes() || op.Action() != "" || op.OfSession() || op == OpSend || op == OpRegister,
+		check(!op.Writes() || op.Action() != "" || op.OfSession() || op == OpSend || op == OpRegister ||
+			op == OpCorrectBooking,
 			"a write that affects other clients has a name in the action log")
 		check(!op.OfSession() || op.Unthrottled() != op.AsksForWork(), "a session can always finish its work")
 		check(!op.Urgent() || op.Unthrottled() && !op.IsLookup(), "an urgent request is never held back")

@@ -21,6 +21,7 @@ func bodies() []Body {
 		&FindMessageRequest{}, &FindMessageAnswer{}, &ReportStalledRequest{}, &ReportStalledAnswer{},
 		&ListBlockedKeysRequest{}, &ListBlockedKeysAnswer{},
 		&PeekDelayedRequest{}, &PeekDelayedAnswer{}, &HoldKeyRequest{}, &HoldKeyAnswer{},
+		&BookRequest{}, &BookAnswer{}, &CorrectBookingRequest{},
 		&Schedule{}, &PutScheduleAnswer{}, &ListSchedulesRequest{}, &ListSchedulesAnswer{},
 		&ChangeScheduleRequest{}, &ChangeScheduleAnswer{},
 		&ShowTimelineRequest{}, &ShowTimelineAnswer{},

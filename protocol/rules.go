@@ -57,13 +57,13 @@ func setDefault(field *uint32, value uint32) {
 }
 
 // Merge applies r as an update to old: each zero field of r keeps the value from old. The caller must validate the
-// result, because a new value may conflict with an old one. Removing a rate also restores the default of its period.
+// result, because a new value may conflict with an old one. Removing a rate or a budget also resets its period.
 func (r GroupRules) Merge(old GroupRules) GroupRules {
-	if r.MaxRate == UnlimitedRate && old.RatePerMs != 0 {
-		setDefault(&r.RatePerMs, DefaultRatePerMs) // or the period would apply to a later rate
-	}
-	if r.MaxKeyRate == UnlimitedPerKey && old.KeyRatePerMs != 0 {
-		setDefault(&r.KeyRatePerMs, DefaultRatePerMs)
+	for i := range Rules {
+		x := &Rules[i]
+		if period := x.Period(); period != nil && x.get(&r) == x.Zero && period.get(&old) != 0 && period.get(&r) == 0 {
+			period.set(&r, period.Default) // or the old period would apply to a later limit
+		}
 	}
 	for i := range Rules {
 		if x := &Rules[i]; x.get(&r) == 0 {
@@ -119,6 +119,10 @@ func (r GroupRules) Validate() error {
 	if x := r.normalized(); x.Assigned && x.MaxRunning != 0 {
 		return invalid(0, "an assigned group cannot limit its running jobs, because it has no leases and runs one job "+
 			"per queue; --max-running -1 removes the limit")
+	}
+	if x := r.normalized(); x.Assigned && (x.Budget != 0 || x.KeyBudget != 0) {
+		return invalid(0, "an assigned group cannot have a budget, because it has no leases; --budget -1 and "+
+			"--key-budget -1 remove the budgets")
 	}
 	if x := r.normalized(); x.Fair && x.Ordered {
 		return invalid(0, "a group cannot be both fair and ordered, because an ordered group already runs one job per "+

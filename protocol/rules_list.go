@@ -20,6 +20,7 @@ func (r GroupRules) Known(version uint8, features uint64) GroupRules {
 	if version < 3 {
 		r.KeepResultsMs, r.MaxRunning = 0, 0
 		r.Burst, r.KeyBurst = 0, 0
+		r.Budget, r.BudgetPerMs, r.KeyBudget, r.KeyBudgetPerMs = 0, 0, 0, 0
 	}
 	if features&FeatureRuleList == 0 {
 		clearRules(&r, laterRules())

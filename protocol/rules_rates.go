@@ -14,13 +14,17 @@ const (
 	maxBurst = 1_000_000
 )
 
-// Period returns the rule that holds the period of x, or nil if x is not a rate.
+// Period returns the rule that holds the period of x, or nil if x is neither a rate nor a budget.
 func (x *Rule) Period() *Rule {
 	switch x.Flag {
 	case "max-rate":
 		return RuleNumbered(29)
 	case "max-key-rate":
 		return RuleNumbered(32)
+	case "budget":
+		return RuleNumbered(38)
+	case "key-budget":
+		return RuleNumbered(40)
 	}
 	return nil
 }
@@ -50,4 +54,12 @@ func TextOfRate(starts, perMs uint32) string {
 		period = strings.TrimPrefix(period, "1")
 	}
 	return text + "/" + period
+}
+
+// TextOfBudget is like TextOfRate, but always names the period.
+func TextOfBudget(units, perMs uint32) string {
+	if !IsLongPeriod(perMs) {
+		return TextOfRate(units, perMs) + "/s"
+	}
+	return TextOfRate(units, perMs)
 }

@@ -46,6 +46,10 @@ type GroupRules struct {
 	MaxRunning       uint32 // leased messages of the whole group; 0 is no limit; needs version 3 of the protocol
 	Burst            uint32 // starts that MaxRate allows at once after an idle time; needs version 3 of the protocol
 	KeyBurst         uint32 // the same for the rate of each key
+	Budget           uint32 // units that the group's jobs may book per BudgetPerMs; 0 is no limit; needs version 3
+	BudgetPerMs      uint32
+	KeyBudget        uint32 // the same for the jobs of each order key, per KeyBudgetPerMs
+	KeyBudgetPerMs   uint32
 }
 
 // UnlimitedRunning in MaxRunning removes the limit in UPDATE_GROUP, where 0 keeps the current value. It is never stored.
@@ -324,6 +328,28 @@ var Rules = []Rule{
 		Number: 36, Name: "key burst", Flag: "key-burst", Unit: Count, Default: 1, Least: 1, Most: maxBurst,
 		Meaning:   "number of jobs that the rate of an order key lets start at once after an idle time; 1 spaces all starts evenly",
 		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.KeyBurst }),
+	},
+	{
+		Number: 37, Name: "budget", Flag: "budget", Unit: Count, Least: 1, Most: uint64(UnlimitedUnits),
+		Unlimited: uint64(UnlimitedUnits), Zero: uint64(UnlimitedUnits),
+		Meaning:   "maximum number of units, such as tokens, that the group's jobs book per --budget-per",
+		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.Budget }),
+	},
+	{
+		Number: 38, Name: "budget per", Flag: "budget-per", Default: DefaultRatePerMs, Least: 1000,
+		Most: 30 * 24 * 60 * 60 * 1000, Meaning: "period of --budget",
+		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.BudgetPerMs }),
+	},
+	{
+		Number: 39, Name: "key budget", Flag: "key-budget", Unit: Count, Least: 1, Most: uint64(UnlimitedUnits),
+		Unlimited: uint64(UnlimitedUnits), Zero: uint64(UnlimitedUnits),
+		Meaning:   "maximum number of units that the jobs of each order key book per --key-budget-per",
+		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.KeyBudget }),
+	},
+	{
+		Number: 40, Name: "key budget per", Flag: "key-budget-per", Default: DefaultRatePerMs, Least: 1000,
+		Most: MaxKeyRatePerMs, Meaning: "period of --key-budget",
+		ruleField: numberField(func(r *GroupRules) *uint32 { return &r.KeyBudgetPerMs }),
 	},
 }
 

@@ -7,7 +7,7 @@ func TestDefaultRules(t *testing.T) {
 		InvisibleMs: 30_000, MaxInvisibleMs: 21_600_000, MaxRenewals: 3, HeartbeatMs: 3000, SessionTimeoutMs: 10_000,
 		BackOffMinMs: 1000, BackOffMaxMs: 300_000, MaxFailures: 16, MaxExpiries: 5, MaxSessionLosses: 3, MaxInFlight: 10_000, HoldMs: HoldForever,
 		DeadForMs: 2_592_000_000, MoveMs: 30_000, StalledMs: 600_000, RatePerMs: 1000, KeyRatePerMs: 1000, KeepResultsMs: 86_400_000,
-		Burst: 1, KeyBurst: 1,
+		Burst: 1, KeyBurst: 1, BudgetPerMs: 1000, KeyBudgetPerMs: 1000,
 	}
 	if got := (GroupRules{}).WithDefaults(); got != want {
 		t.Errorf("got  %+v\nwant %+v", got, want)

@@ -777,7 +777,10 @@ func vectors() []vector {
 		}).of("periods"),
 		answer("LIST_KEYS", OpListKeys, &ListKeysAnswer{
 			Rows: []KeyRow{{Own: true, PerSecond: 20, Key: "customer 7"}}, PeriodsMs: []uint32{1000},
-			Overrides: []KeyOverride{{OwnRunning: true, MostAtOnce: 50, PauseMs: PauseForever}},
+			Overrides: []KeyOverride{{
+				OwnRunning: true, MostAtOnce: 50, PauseMs: PauseForever,
+				OwnBudget: true, Budget: 90_000, BudgetPeriodMs: 60_000, Booked: 81_500,
+			}},
 		}).of("periods").of("overrides"),
 		request("CHANGE_LIMITS", OpChangeLimits, &ChangeLimitsRequest{
 			SetRate: true, Starts: 600, PeriodMs: 60_000, PauseMs: EndPause, Group: "billing", Key: "customer 7",
@@ -785,7 +788,18 @@ func vectors() []vector {
 		request("CHANGE_LIMITS", OpChangeLimits, &ChangeLimitsRequest{
 			PauseMs: 30_000, Group: "billing", WholeGroup: true,
 		}).of("a timed pause"),
+		request("CHANGE_LIMITS", OpChangeLimits, &ChangeLimitsRequest{
+			Group: "billing", Key: "customer 7", SetBudget: true, Budget: 90_000, BudgetPeriodMs: 60_000,
+		}).of("a budget"),
 		answer("CHANGE_LIMITS", OpChangeLimits, nil),
+		request("BOOK", OpBook, &BookRequest{
+			Session: session, Number: 1, Units: 4000, Key: "customer 7", Receipt: make([]byte, ReceiptBytes),
+		}),
+		answer("BOOK", OpBook, &BookAnswer{AtMs: 86_400_123}),
+		request("CORRECT_BOOKING", OpCorrectBooking, &CorrectBookingRequest{
+			AtMs: 86_400_123, Booked: 4000, Used: 1250, Group: "billing", Key: "customer 7",
+		}),
+		answer("CORRECT_BOOKING", OpCorrectBooking, nil),
 		request("LIST_KEYS", OpListKeys, &NameRequest{Name: "billing"}),
 		answer("LIST_KEYS", OpListKeys, &ListKeysAnswer{Rows: []KeyRow{
 			{Running: 20, Waiting: 1000, Own: true, MostAtOnce: 21, PerSecond: 22, Key: "customer 7"}, {Waiting: 1, MostAtOnce: 5, PerSecond: UnlimitedPerKey, Key: "c"},

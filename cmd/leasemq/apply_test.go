@@ -169,7 +169,8 @@ func TestExportAndApplyCarryEveryRule(t *testing.T) {
     back-off: exponential, back-off-min: 1s, back-off-max: 5m, max-failures: -1, max-expiries: -1, max-session-losses: -1,
     max-in-flight: 10000, hold: forever, ordered: false, assigned: false, dead-for: 720h, from: earliest, on-dead: free,
     max-per-key: 0, max-key-rate: 0, key-rate-per: 1s, move-within: 30s, stalled-after: 10m, on-stalled: mark, max-rate: -1,
-    rate-per: 1s, fair: false, keep-results: 24h, max-running: -1, burst: 1, key-burst: 1}
+    rate-per: 1s, fair: false, keep-results: 24h, max-running: -1, burst: 1, key-burst: 1,
+    budget: -1, budget-per: 1s, key-budget: -1, key-budget-per: 1s}
 `
 		file := "groups:\n"
 		for _, name := range groups {

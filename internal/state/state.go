@@ -25,6 +25,7 @@ import (
 	"github.com/leasemq/leasemq/heartbeat"
 	"github.com/leasemq/leasemq/internal/state/access"
 	"github.com/leasemq/leasemq/internal/state/assign"
+	"github.com/leasemq/leasemq/internal/state/bookings"
 	"github.com/leasemq/leasemq/internal/state/dedup"
 	"github.com/leasemq/leasemq/internal/state/keytable"
 	"github.com/leasemq/leasemq/internal/state/steptable"
@@ -201,6 +202,10 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 		st.applyKeyLimit(&r.KeyLimit, r.PeriodMs, h.LeaseMs)
 	case *codec.KeyOverride:
 		st.applyKeyOverride(r, h.LeaseMs)
+	case *codec.Booking:
+		if _, ok := st.Sessions.GroupByID(r.Group); !ok || !st.Leases.Keys.Bookings.Apply(r) {
+			st.violate("booking of group %d: the group or the operation %d is unknown", r.Group, r.Op)
+		}
 	case *codec.KeyHolds:
 		st.Leases.Keys.ApplyKeyHolds(r)
 	case *codec.KeyStartRow:
@@ -479,8 +484,16 @@ func (st *State) setKeyRules(group uint32, stampMs int64) {
 	st.Leases.SetKeyRules(group, keytable.Rules{
 		Rate: rate, MaxRunning: g.Rules.MaxRunning, Fair: g.Rules.Fair,
 		Ordered: g.Rules.Ordered, HoldDead: g.Rules.OnDead == protocol.OnDeadHold,
-		PerKey: ofKeys,
+		PerKey: ofKeys, Budget: budgetOf(g.Rules.Budget, g.Rules.BudgetPerMs),
+		KeyBudget: budgetOf(g.Rules.KeyBudget, g.Rules.KeyBudgetPerMs),
 	}, stampMs)
+}
+
+func budgetOf(units, periodMs uint32) bookings.Budget {
+	if units == 0 {
+		return bookings.Budget{}
+	}
+	return bookings.Budget{Units: units, PeriodMs: cmp.Or(periodMs, protocol.DefaultRatePerMs)}
 }
 
 func (st *State) applyGrant(h *codec.Header, r *codec.Grant, apply func(holder uint32)) {

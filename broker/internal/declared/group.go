@@ -117,15 +117,14 @@ func (g *Group) implyBase(s *setting) {
 	}
 }
 
+// firstRuleOfFormat16 is the number of the first rule that older formats cannot store.
+const firstRuleOfFormat16 = 33
+
 // Entries returns what Load needs besides the rules, as far as a format can store it.
 func (g *Group) Entries(format uint32) (entries []codec.SourceEntry) {
 	for number, o := range g.origins {
 		s := settingNumbered[number]
-		if s == nil || s.Flag == "keep-results" && format < codec.KeepResultsFormat ||
-			s.Flag == "max-running" && format < codec.MaxRunningFormat {
-			continue
-		}
-		if (s.Flag == "burst" || s.Flag == "key-burst") && format < codec.BurstFormat {
+		if s == nil || s.Number >= firstRuleOfFormat16 && format < codec.KeepResultsFormat {
 			continue
 		}
 		add := func(kind uint8, values ...uint64) {

@@ -50,6 +50,8 @@ var settings = []setting{
 	{Rule: rule("max-per-key"), safer: lowerOrSome, isLimit: true},
 	{Rule: rule("max-key-rate"), period: rule("key-rate-per"), safer: slower, isLimit: true},
 	{Rule: rule("max-rate"), period: rule("rate-per"), safer: slower, isLimit: true},
+	{Rule: rule("budget"), period: rule("budget-per"), safer: slower, isLimit: true},
+	{Rule: rule("key-budget"), period: rule("key-budget-per"), safer: slower, isLimit: true},
 	{Rule: rule("burst"), safer: lowerOrSome, isLimit: true},
 	{Rule: rule("key-burst"), safer: lowerOrSome, isLimit: true},
 }

@@ -35,7 +35,7 @@ func TestEveryRequestIsAnActionOrNot(t *testing.T) {
 	own := []protocol.Opcode{
 		protocol.OpSend, protocol.OpPop, protocol.OpAck, protocol.OpChangeInvisible, protocol.OpCheckpoint,
 		protocol.OpFail, protocol.OpFinish, protocol.OpOutput, protocol.OpEndWait, protocol.OpStep, protocol.OpOpenWill, protocol.OpWill,
-		protocol.OpReportRunning, protocol.OpListRunning,
+		protocol.OpReportRunning, protocol.OpListRunning, protocol.OpBook, protocol.OpCorrectBooking,
 		protocol.OpRegister, protocol.OpHeartbeat, protocol.OpUnregister, protocol.OpProgress, protocol.OpReportStalled, protocol.OpDeclareTasks,
 		protocol.OpJoinTopic, protocol.OpGiveUpQueues, protocol.OpPull, protocol.OpCommitOffset, protocol.OpHoldKey,
 		protocol.OpDeclare, // the leader logs each change that follows from it

@@ -219,6 +219,7 @@ func rights() map[protocol.Opcode]func(*leader.Request) request.Right {
 			r := o.Args.(*protocol.SetFilterRequest)
 			return request.Right{Action: manageOrLook(r.DryRun), Of: group, Name: r.Group}
 		},
+		protocol.OpCorrectBooking:  named(consume, group, func(r *protocol.CorrectBookingRequest) string { return r.Group }),
 		protocol.OpSetKeyLimit:     named(manage, group, func(r *protocol.SetKeyLimitRequest) string { return r.Group }),
 		protocol.OpSubscribe:       named(manage, group, func(r *protocol.SubscribeRequest) string { return r.Group }),
 		protocol.OpNoteBroadcast:   named(consume, topic, func(r *protocol.NameRequest) string { return r.Name }),

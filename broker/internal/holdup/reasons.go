@@ -27,6 +27,7 @@ const (
 	Unsettled
 	BlockedLimit
 	Rate
+	Budget
 	MaxRunning
 	MaxInFlight
 	Suspects
@@ -52,8 +53,8 @@ type Reason struct {
 type demandRule uint8
 
 const (
-	// countAll is for reasons that end soon or by more workers, and for those of rates, keys and max-running, whose
-	// starts the demand counts one by one. A drain must not scale the workers to zero.
+	// countAll is for reasons that end soon or by more workers, and for those of rates, budgets, keys and
+	// max-running, whose starts the demand counts one by one. A drain must not scale the workers to zero.
 	countAll demandRule = iota
 	countNone
 	countRedeliveries
@@ -98,6 +99,10 @@ var reasons = [...]Reason{{
 }, {
 	Set: Rate, Cause: "rate", Name: "its rate",
 	Sentence: "the group " + group + " starts jobs only as fast as --max-rate allows",
+	Remedy:   "more workers do not help",
+}, {
+	Set: Budget, Cause: "budget", Name: "its budget",
+	Sentence: "the group " + group + " starts jobs only as far as the rest of its --budget covers their bookings",
 	Remedy:   "more workers do not help",
 }, {
 	Set: MaxRunning, Cause: "max_running", Name: "max running",

@@ -11,10 +11,13 @@ type Group struct {
 
 	LimitsRunning bool // the group has the rule max-running
 	RunningRoom   int  // how many more jobs that rule allows to run
+
+	Budgeted   bool // the whole group has a budget
+	BudgetRoom int  // how many more jobs it lets start
 }
 
-// HasSharedLimit reports whether the topics of the group compete for a rate or for the places of max-running.
-func (g Group) HasSharedLimit() bool { return g.Rated || g.LimitsRunning }
+// HasSharedLimit reports whether the topics of the group compete for a rate, a budget or the places of max-running.
+func (g Group) HasSharedLimit() bool { return g.Rated || g.Budgeted || g.LimitsRunning }
 
 // Session has the facts that can stop the pops of one session.
 type Session struct {
@@ -35,6 +38,9 @@ func OfPop(g Group, s Session, wanted int) (jobs int, why Set) {
 	if g.Rated {
 		wanted = min(wanted, g.RateRoom)
 	}
+	if g.Budgeted {
+		wanted = min(wanted, g.BudgetRoom)
+	}
 	if g.LimitsRunning {
 		wanted = min(wanted, g.RunningRoom)
 	}
@@ -43,7 +49,8 @@ func OfPop(g Group, s Session, wanted int) (jobs int, why Set) {
 
 // Reasons returns the reasons why no POP of the group gets a job.
 func (g Group) Reasons() Set {
-	return OfPull(g) | when(g.Rated && g.RateRoom == 0, Rate) | when(g.LimitsRunning && g.RunningRoom == 0, MaxRunning)
+	return OfPull(g) | when(g.Rated && g.RateRoom == 0, Rate) | when(g.Budgeted && g.BudgetRoom == 0, Budget) |
+		when(g.LimitsRunning && g.RunningRoom == 0, MaxRunning)
 }
 
 // Reasons returns the reasons why the session gets no job.

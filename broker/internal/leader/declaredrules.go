@@ -1,6 +1,7 @@
 package leader
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -105,16 +106,10 @@ func (dc *declarations) applyRules(o *request.Request, id uint32, workers declar
 	if g.Rules.Assigned { // the worker's first pop reports that conflict
 		return
 	}
-	if dc.Journal.Format() < codec.KeepResultsFormat { // some node could not read the rule
+	if dc.Journal.Format() < codec.BudgetFormat { // some node could not read the rules that came with version 3
 		for i := range workers.Running {
 			w := &workers.Running[i]
-			w.Stated.KeepResultsMs, w.Profile.KeepResultsMs = 0, 0
-			w.Stated.MaxRunning, w.Profile.MaxRunning = 0, 0
-		}
-	}
-	if dc.Journal.Format() < codec.BurstFormat {
-		for i := range workers.Running {
-			workers.Running[i].Stated.Burst, workers.Running[i].Stated.KeyBurst = 0, 0
+			w.Stated, w.Profile = w.Stated.Known(2, protocol.FeatureRuleList), w.Profile.Known(2, protocol.FeatureRuleList)
 		}
 	}
 	before := dc.rulesOf(id)
@@ -136,7 +131,8 @@ func (dc *declarations) applyRules(o *request.Request, id uint32, workers declar
 
 // checkLimits refuses a starting worker that newly states a stricter limit or order, if that cannot be applied.
 func (dc *declarations) checkLimits(o *request.Request, g *heartbeat.Group, code *declared.Code) error {
-	if err := dc.admin.checkMaxRunning(code.Stated.MaxRunning); err != nil {
+	format := dc.Journal.Format()
+	if err := cmp.Or(dc.admin.checkMaxRunning(code.Stated.MaxRunning), checkBudgets(&code.Stated, format)); err != nil {
 		return err
 	}
 	rules, name := dc.rulesOf(g.ID), dc.State.Sessions.GroupName(g.ID)
@@ -157,7 +153,7 @@ func (dc *declarations) checkLimits(o *request.Request, g *heartbeat.Group, code
 func (dc *declarations) stateRules(o *request.Request, r *protocol.GroupRequest) {
 	o.Action = nil // applyRules logs a change
 	g, ok := dc.Group(o, r.Name)
-	if !ok || o.Refused(dc.admin.checkMaxRunning(r.Rules.MaxRunning)) {
+	if !ok {
 		return
 	}
 	code := declared.Code{Stated: r.Rules, Needs: protocol.GroupRules{MaxTotalMs: r.Rules.MaxTotalMs}}

@@ -51,7 +51,7 @@ func (ad *admin) createGroup(name string, rules protocol.GroupRules, named, set 
 // checkRules refuses rules that are invalid, or that some node of the cluster could not read.
 func (ad *admin) checkRules(rules *protocol.GroupRules) error {
 	return cmp.Or(rules.Validate(), ad.checkKeepResults(rules.KeepResultsMs), ad.checkMaxRunning(rules.MaxRunning),
-		ad.checkBursts(rules))
+		ad.checkBursts(rules), checkBudgets(rules, ad.Journal.Format()))
 }
 
 func (ad *admin) checkMaxRunning(limit uint32) error {

@@ -3,20 +3,22 @@ package leader
 import "github.com/leasemq/leasemq/broker/internal/holdup"
 
 // This file has the leader's facts for package holdup, and wakes waiting pops when a reason has ended. Pauses and drains do
-// that in pause.go, and rates and max-running through lease.Table.OnStartRoom.
+// that in pause.go, and rates, budgets and max-running through lease.Table.OnStartRoom.
 
 // groupFacts returns the facts that can stop every pop of the subscription in a slot, which belongs to group.
 func (sb *subscriptions) groupFacts(slot, group uint32, nowMs int64) holdup.Group {
 	room, rated := sb.State.Leases.Keys.StartRoom(group, nowMs)
 	runningRoom, limited := sb.State.Leases.Keys.RunningRoom(group)
+	budgetRoom, budgeted := sb.State.Leases.Keys.BudgetRoom(group, nowMs)
 	return holdup.Group{
 		Paused: sb.bySlot[slot].paused, Draining: sb.drainUntilMs.Load() != 0, Rated: rated, RateRoom: room,
-		LimitsRunning: limited, RunningRoom: runningRoom,
+		LimitsRunning: limited, RunningRoom: runningRoom, Budgeted: budgeted, BudgetRoom: budgetRoom,
 	}
 }
 
 // endedByWake are the reasons whose end calls Wake or WakeSession directly, so no subscription is parked under them.
-const endedByWake = holdup.Paused | holdup.Rate | holdup.MaxRunning | holdup.Suspects | holdup.SessionLeases
+const endedByWake = holdup.Paused | holdup.Rate | holdup.Budget | holdup.MaxRunning | holdup.Suspects |
+	holdup.SessionLeases
 
 // park notes that reasons of its group have stopped a pop of the subscription in a slot.
 func (sb *subscriptions) park(slot uint32, why holdup.Set) { sb.waiting.Park(slot, why&^endedByWake) }

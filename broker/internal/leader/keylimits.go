@@ -7,6 +7,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/heartbeat"
+	"github.com/leasemq/leasemq/internal/state/bookings"
 	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -49,8 +50,8 @@ func (ad *admin) changeLimits(o *request.Request, r *protocol.ChangeLimitsReques
 		return
 	}
 	if ad.Journal.Format() < codec.KeyOverridesFormat {
-		o.Refuse(protocol.Unsupported, 0, "a key can have a timed pause, or a pause beside its limits, only "+
-			"when all nodes of the cluster run version 0.13 or later: upgrade them")
+		o.Refuse(protocol.Unsupported, 0, "a key can have a budget, a timed pause, or a pause beside its limits, "+
+			"only when all nodes of the cluster run version 0.13 or later: upgrade them")
 		return
 	}
 	old := ad.State.Leases.Keys.OwnLimitOf(g.ID, r.Key)
@@ -60,6 +61,9 @@ func (ad *admin) changeLimits(o *request.Request, r *protocol.ChangeLimitsReques
 	}
 	if r.SetRate {
 		own.Starts, own.PeriodMs = r.Starts, r.PeriodMs
+	}
+	if r.SetBudget {
+		own.Budget = bookings.Budget{Units: r.Budget, PeriodMs: r.BudgetPeriodMs}
 	}
 	switch r.PauseMs {
 	case 0:

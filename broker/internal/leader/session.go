@@ -209,7 +209,7 @@ func (ss *sessions) keyUseOf(group uint32, features uint64) protocol.KeyUse {
 		return protocol.KeysUnused
 	case features&protocol.FeatureUnratedKeys == 0 || ss.State.Leases.Keys.HasRates(group):
 		return protocol.KeysUsed
-	case ss.State.Leases.Keys.IsFair(group), ss.State.Leases.Keys.LimitsRunning(group):
+	case ss.State.Leases.Keys.IsFair(group), ss.State.Leases.Keys.ForbidsPrefetch(group):
 		// Such a group has to know which jobs are prefetched; see package prefetch.
 		return protocol.KeysUsed
 	}

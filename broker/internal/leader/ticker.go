@@ -216,6 +216,7 @@ func (tk *ticker) runTimers(nowMs int64, first bool) (more bool) {
 	tk.sessions.flushEndLog(false)
 	tk.subs.endPauses()
 	tk.endKeyPauses()
+	more = tk.removeLapsedAccounts() || more
 	tk.subs.endDrain(nowMs)
 	tk.recordClock()
 	tk.Tx.PromiseNewest()

@@ -58,13 +58,14 @@ func (ld *Leader) CheckWaitingPops() error {
 			hasRoom := int(ld.State.Leases.Held(w.sessSlot)) < ld.Limits.LeasesPerSession && !ld.State.Leases.RunsAlone(w.sessSlot)
 			starts, _ := ld.State.Leases.Keys.StartRoom(w.group, ld.Lease.Now())
 			places, _ := ld.State.Leases.Keys.RunningRoom(w.group)
+			covered, _ := ld.State.Leases.Keys.BudgetRoom(w.group, ld.Lease.Now())
 			switch {
 			case w.Place() == waitlist.ForOutput && !w.conn.Gone() && !w.conn.waiting.WillWake(w.sub):
 				return fmt.Errorf("a pop of session %d is set aside, and nothing will retry it", w.session)
 			case w.Place() == waitlist.ForSession && hasRoom:
 				return fmt.Errorf("session %d has room for a lease, and nothing will retry its pop", w.session)
 			case w.Place() != waitlist.InLine, ld.subs.bySlot[slot].paused, starts == 0, !hasRoom, w.conn.waiting.IsFull(),
-				places == 0, ld.prefetches.IsRestricted(w.prefetchTerms()),
+				places == 0, covered == 0, ld.prefetches.IsRestricted(w.prefetchTerms()),
 				ld.planner.isReserved(w.session), ld.Log.RingFree()-int(ld.Journal.Promised()) < maxPopLogBytes:
 			case w.pull.on:
 				if ld.pullable(w) {

@@ -101,7 +101,7 @@ func (rd *Reader) stateBytes() (sum int64) {
 		{leases.Aside(), 100}, // only the leader has these, and they shrink when it restarts
 		{leases.Keys.KeyQueues(), keyQueueBytes},
 		{leases.Keys.IdleKeys(), idleKeyBytes},
-		{leases.Keys.WindowBytes(), 1},
+		{leases.Keys.WindowBytes() + leases.Keys.Bookings.Bytes(), 1},
 		{st.Topics.Copies(), copyBytes},
 		{st.Steps.Len() + st.Steps.NumJobs(), 75},
 		{st.Stored.Keys() + keptKeys, uniqueKeyBytes},
@@ -144,20 +144,20 @@ func (rd *Reader) lacksMemoryFor(sub *lease.Sub) bool {
 	return exceedsShare(int64(sub.Waiting)*retryingJobBytes, all, rd.stateBytes(), nd.stateBudgetBytes)
 }
 
-// HoldsNewKeys reports whether a group gets no jobs of new keys that have a rate, because the keys that already wait have
-// used up their share of the memory.
+// HoldsNewKeys reports whether a group gets no jobs of new keys that have a rate or a budget, because the keys that
+// already wait have used up their share of the memory.
 func (rd *Reader) HoldsNewKeys(group uint32) bool {
 	budget, leases := rd.node.stateBudgetBytes, rd.State.Leases
 	// The windows of bursts are not counted by group, so each idle key is taken to have an equal part of them.
 	perIdleKey := idleKeyBytes + int64(leases.Keys.WindowBytes()/max(leases.Keys.IdleKeys(), 1))
 	bytesOf := func(idle, keyQueues int) int64 { return int64(idle)*perIdleKey + int64(keyQueues)*keyQueueBytes }
-	all := bytesOf(leases.Keys.IdleKeys(), leases.Keys.KeyQueues())
-	if budget == 0 || all < budget/minShare || !leases.Keys.HasKeyRates(group) {
+	all := bytesOf(leases.Keys.IdleKeys(), leases.Keys.KeyQueues()) + int64(leases.Keys.Bookings.Bytes())
+	if budget == 0 || all < budget/minShare || !leases.Keys.HasKeyRates(group) && !leases.Keys.HasBudgets(group) {
 		return false
 	}
 	state := rd.stateBytes()
 	return exceedsShare(all, all, state, budget) && // this avoids reading the group's cursors
-		exceedsShare(bytesOf(leases.Keys.WaitingKeys(group)), all, state, budget)
+		exceedsShare(bytesOf(leases.Keys.WaitingKeys(group))+int64(leases.Keys.Bookings.BytesOf(group)), all, state, budget)
 }
 
 // exceedsShare compares the bytes of one subscription's retrying jobs, of all retrying jobs and of the whole state with the

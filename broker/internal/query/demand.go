@@ -93,6 +93,9 @@ func (qs *Queries) demandOf(g *heartbeat.Group) uint64 {
 	if starts, limited := st.Leases.Keys.DueStarts(g.ID, nowMs, sum.Leased > 0); limited {
 		sum.Due = min(sum.Due, starts)
 	}
+	if starts, limited := st.Leases.Keys.BudgetRoom(g.ID, nowMs); limited {
+		sum.Due = min(sum.Due, uint64(starts))
+	}
 	if limit := uint64(g.Rules.MaxRunning); limit != 0 {
 		sum.Allowed = min(sum.Allowed, limit-min(limit, sum.Leased))
 	}

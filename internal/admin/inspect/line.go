@@ -467,6 +467,10 @@ func (d *describer) others(l *Line, rec codec.StateRecord) {
 		l.Group = d.names.group(r.Group)
 		d.touched.groups = append(d.touched.groups, r.Group)
 		fmt.Fprintf(&t, "%d values that workers have stated", len(r.Rules))
+	case *codec.Booking:
+		l.Group = d.names.group(r.Group)
+		d.touched.groups = append(d.touched.groups, r.Group)
+		fmt.Fprintf(&t, "key %016x: %s", r.Key, bookingText(r))
 	case *codec.KeyOverride:
 		l.Group = d.names.group(r.Group)
 		d.touched.groups = append(d.touched.groups, r.Group)
@@ -522,12 +526,31 @@ func keyOverrideText(r *codec.KeyOverride) string {
 	} else if r.Starts != 0 {
 		rate = "rate " + protocol.TextOfRate(r.Starts, r.PeriodMs)
 	}
+	if r.Budget == math.MaxUint32 {
+		rate += ", no budget"
+	} else if r.Budget != 0 {
+		rate += ", budget " + protocol.TextOfBudget(r.Budget, r.BudgetPeriodMs)
+	}
 	if r.PauseEndMs == protocol.PauseForever {
 		pause = ", paused"
 	} else if r.PauseEndMs != 0 {
 		pause = fmt.Sprintf(", paused until %d ms", r.PauseEndMs)
 	}
 	return running + ", " + rate + pause
+}
+
+func bookingText(r *codec.Booking) string {
+	switch r.Op {
+	case codec.BookingMade:
+		return fmt.Sprintf("%d units booked by queue %d offset %d", r.Units, r.Job.Queue, r.Job.Offset)
+	case codec.BookingWithdrawn:
+		return fmt.Sprintf("%d units no longer awaited by queue %d offset %d", r.Units, r.Job.Queue, r.Job.Offset)
+	case codec.BookingRaised:
+		return fmt.Sprintf("%d units more than booked", r.Units)
+	case codec.BookingLowered:
+		return fmt.Sprintf("%d units fewer than booked at %d ms", r.Units, r.AtMs)
+	}
+	return "no booking counts any more"
 }
 
 func keyLimitText(n uint32) string {

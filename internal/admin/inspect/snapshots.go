@@ -55,6 +55,7 @@ func newRows() map[codec.RowKind]row {
 		codec.RowKeys:            new(codec.KeysRow),
 		codec.RowKeyStart:        new(codec.KeyStartRow),
 		codec.RowKeyWindow:       new(codec.KeyWindowRow),
+		codec.RowAccount:         new(codec.AccountRow),
 		codec.RowKeyHolds:        new(codec.KeyHolds),
 		codec.RowKeyLimit:        new(codec.KeyLimit),
 		codec.RowKeyOverride:     new(codec.KeyOverride),

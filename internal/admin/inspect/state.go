@@ -28,6 +28,7 @@ var typeNames = map[codec.Type]string{
 	codec.TypeTooLate: "TOO_LATE", codec.TypeTimedResult: "TIMED_RESULT", codec.TypeResultCopy: "RESULT_COPY",
 	codec.TypeStep: "STEP", codec.TypeStepsEnd: "STEPS_END", codec.TypeStepsExpire: "STEPS_EXPIRE",
 	codec.TypeKeyOverride: "KEY_OVERRIDE",
+	codec.TypeBooking:     "BOOKING",
 
 	codec.TypeKeyLimit: "KEY_LIMIT", codec.TypeKeyRate: "KEY_RATE", codec.TypeGrantByKey: "GRANT_BY_KEY", codec.TypeAbandon: "ABANDON",
 	codec.TypeKeyHolds: "KEY_HOLDS", codec.TypeKeyStart: "KEY_START", codec.TypeLeaseKeys: "LEASE_KEYS",

@@ -26,12 +26,25 @@ func (w Window) Add(units uint64, nowMs, periodMs int64) Window {
 	for len(w) > 0 && w[0].UntilMs <= nowMs {
 		w = w[1:]
 	}
-	added, slotMs := Entry{nowMs + periodMs, units}, (periodMs+Slots-1)/Slots
+	added, slotMs := Entry{nowMs + periodMs, units}, slotMs(periodMs)
 	if last := len(w) - 1; last >= 0 && w[last].UntilMs/slotMs >= added.UntilMs/slotMs {
 		added = Entry{max(added.UntilMs, w[last].UntilMs), units + w[last].Units}
 		w = w[:last]
 	}
 	return slices.Concat(w, Window{added})
+}
+
+func slotMs(periodMs int64) int64 { return (periodMs + Slots - 1) / Slots }
+
+// RefundAt returns w without units that Add has given the end untilMs. It changes nothing if their entry is gone.
+func (w Window) RefundAt(units uint64, untilMs, periodMs int64) Window {
+	i := slices.IndexFunc(w, func(e Entry) bool { return e.UntilMs >= untilMs })
+	if i < 0 || w[i].UntilMs/slotMs(periodMs) != untilMs/slotMs(periodMs) {
+		return w
+	}
+	w = slices.Clone(w)
+	w[i].Units -= min(units, w[i].Units)
+	return w
 }
 
 // Refund returns w without the newest units.

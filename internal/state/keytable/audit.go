@@ -104,8 +104,10 @@ func (t *Table) auditCursor(ci uint32, found map[uint32]*counts, blocked int) er
 		}
 		room, _ := t.roomOfKey(x.key, t.owner.NowMs())
 		// If a key's next start became due after the last tick, its keyQueue opens only at the next tick.
+		budgetMs, hasTimer := t.Bookings.NextTimer()
+		isSettled := t.recheckKeysBelow <= 1 && (!hasTimer || budgetMs > t.owner.NowMs())
 		if x.open && !x.hasMessages() ||
-			t.recheckKeysBelow <= 1 && x.hasMessages() && room > 0 && !x.open && t.recoveredUs(t.keys.Rows.At(x.key)) == 0 ||
+			isSettled && x.hasMessages() && room > 0 && !x.open && t.recoveredUs(t.keys.Rows.At(x.key)) == 0 ||
 			x.stopped != (x.hasMessages() && !x.open) {
 			return fmt.Errorf("key %x has inconsistent flags: open %t, stopped %t, room %d, has messages %t",
 				t.keys.Rows.At(x.key).hash, x.open, x.stopped, room, x.hasMessages())

@@ -1,6 +1,10 @@
 package keytable
 
-import "container/heap"
+import (
+	"container/heap"
+
+	"github.com/leasemq/leasemq/internal/state/bookings"
+)
 
 // A key without messages is idle while its rate forbids the next start, and lapsed afterwards. It is removed only once
 // a grant has recorded that time, so that every node has the same state. The memory budget counts only the idle keys,
@@ -149,8 +153,10 @@ func (t *Table) WaitingKeys(group uint32) (idle, keyQueues int) {
 	return t.numIdleKeys[group], keyQueues
 }
 
-// IsNewRatedKey reports whether a key has a rate and is not in the table, so that its next message takes memory for a
-// whole period.
+// IsNewRatedKey reports whether a key has a rate or a budget and is not in the table, so that its next message takes
+// memory for a whole period.
 func (t *Table) IsNewRatedKey(group uint32, hash uint64) bool {
-	return t.LimitOf(group, hash).Rate.IsSet() && t.keys.Find(group, hash) == 0
+	isNewBudget := hash != wholeGroup && t.BudgetOf(group, hash).IsSet() &&
+		!t.Bookings.Has(bookings.ID{Group: group, Key: hash})
+	return (isNewBudget || t.LimitOf(group, hash).Rate.IsSet()) && t.keys.Find(group, hash) == 0
 }

@@ -120,6 +120,7 @@ func (t *Table) roomOfKey(k uint32, nowMs int64) (n uint32, retryAtMs int64) {
 		return 0, 0
 	}
 	key := t.keys.Rows.At(k)
+	room = min(room, t.BudgetRoomOfKey(key.group, key.hash, nowMs))
 	p := t.paceOf(key.group, key.hash, limit.Rate, key.nextUs)
 	if n = p.room(nowMs); n == 0 {
 		retryAtMs = allowedAtMs(p.allowedUs())

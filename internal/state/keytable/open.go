@@ -195,6 +195,7 @@ func (t *Table) KeyRoom(slot uint32, queue uint16, hash uint64, nowMs int64) int
 			limit.Running = min(limit.Running, 1)
 		}
 		limit.Running -= min(limit.Running, t.holds.perKey[groupKey{group, hash}])
+		limit.Running = min(limit.Running, t.BudgetRoomOfKey(group, hash, nowMs))
 		return int(min(limit.Running, t.paceOf(group, hash, limit.Rate, 0).room(nowMs), 1<<30))
 	}
 	for l := t.keys.Rows.At(k).firstQueue; l != 0; l = t.keyQueues.At(l).nextOfKey {

@@ -6,14 +6,16 @@ import (
 	"slices"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state/bookings"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 // OwnLimit holds what sets one key apart from the other keys of its group: limits, a pause, or both.
 type OwnLimit struct {
 	Key             string
-	Running, Starts uint32 // 0 for the group's limit, and NoLimit for none
-	PeriodMs        uint32 // 0 for a second
+	Running, Starts uint32          // 0 for the group's limit, and NoLimit for none
+	PeriodMs        uint32          // 0 for a second
+	Budget          bookings.Budget // its Units are 0 for the budget that the group gives to each key, and NoLimit for none
 	// PauseEndMs is the end of the key's pause on the delay clock, protocol.PauseForever, or 0. The key stays paused
 	// until a record says otherwise.
 	PauseEndMs uint64
@@ -27,13 +29,15 @@ type OwnLimit struct {
 func (own OwnLimit) IsPaused() bool { return own.PauseEndMs != 0 }
 
 // IsZero reports whether the key is like any other of its group.
-func (own OwnLimit) IsZero() bool { return own.Running == 0 && own.Starts == 0 && !own.IsPaused() }
+func (own OwnLimit) IsZero() bool {
+	return own.Running == 0 && own.Starts == 0 && own.Budget.Units == 0 && !own.IsPaused()
+}
 
 // Record returns the record that gives a key of a group these limits and this pause.
 func (own OwnLimit) Record(group uint32) codec.KeyOverride {
 	return codec.KeyOverride{
 		Group: group, Running: own.Running, Starts: own.Starts, PeriodMs: own.PeriodMs, PauseEndMs: own.PauseEndMs,
-		Key: []byte(own.Key),
+		Budget: own.Budget.Units, BudgetPeriodMs: own.Budget.PeriodMs, Key: []byte(own.Key),
 	}
 }
 
@@ -56,10 +60,10 @@ func (own OwnLimit) over(ofGroup Limit) Limit {
 // ApplyLimit applies a KEY_LIMIT record, which replaces or deletes the limits and the pause of one key, at stampMs on
 // the lease clock. periodMs is 0 unless it is part of a KEY_RATE record.
 func (t *Table) ApplyLimit(r *codec.KeyLimit, periodMs uint32, stampMs int64) {
-	own := OwnLimit{Key: string(r.Key)}
+	own := OwnLimit{Key: string(r.Key), fromKeyLimit: true}
 	switch {
 	case r.Op == codec.OpUpdate:
-		own.Running, own.Starts, own.PeriodMs, own.fromKeyLimit = r.Running, r.PerSecond, periodMs, true
+		own.Running, own.Starts, own.PeriodMs = r.Running, r.PerSecond, periodMs
 		if r.Running == 0 {
 			own.PauseEndMs = protocol.PauseForever
 		}
@@ -75,12 +79,14 @@ func (t *Table) ApplyLimit(r *codec.KeyLimit, periodMs uint32, stampMs int64) {
 func (t *Table) ApplyOverride(r *codec.KeyOverride, stampMs int64) {
 	t.setOwnLimit(r.Group, OwnLimit{
 		Key: string(r.Key), Running: r.Running, Starts: r.Starts, PeriodMs: r.PeriodMs, PauseEndMs: r.PauseEndMs,
+		Budget: bookings.Budget{Units: r.Budget, PeriodMs: r.BudgetPeriodMs},
 	}, stampMs)
 }
 
 func (t *Table) setOwnLimit(group uint32, own OwnLimit, stampMs int64) {
 	g, hash := t.ensureKeyedGroup(group), codec.TagHash(own.Key)
-	hadLongWait := g.limitOf(hash).Rate.PeriodMs != 0
+	oldRate := g.limitOf(hash).Rate
+	t.countBudgeted(group, -1)
 	if old, known := g.own[hash]; known {
 		t.countOwnLimit(g, old, -1)
 		delete(g.own, hash)
@@ -94,7 +100,11 @@ func (t *Table) setOwnLimit(group uint32, own OwnLimit, stampMs int64) {
 		t.timedPauses[groupKey{group, hash}] = own.PauseEndMs
 		t.scanPausesAtMs = min(t.scanPausesAtMs, own.PauseEndMs)
 	}
+	// A key whose rate stays the same must still make up for its bursts. KEY_LIMIT records replay as they always have.
+	hadLongWait := oldRate.PeriodMs != 0 && (own.fromKeyLimit || !oldRate.spacesLike(g.limitOf(hash).Rate))
+	t.countBudgeted(group, 1)
 	t.dropKeyedGroupIfUnused(group)
+	t.Bookings.BudgetChanged(bookings.ID{Group: group, Key: hash})
 	if k := t.keys.Find(group, hash); k != 0 {
 		if hadLongWait {
 			t.shortenWait(k, stampMs)
@@ -108,6 +118,9 @@ func (t *Table) countOwnLimit(g *keyedGroup, own OwnLimit, delta int) {
 	t.keyLimitBytes += int64(delta * len(own.Key))
 	if own.hasRate() {
 		g.numOwnRates += delta
+	}
+	if own.Budget.IsSet() {
+		g.numOwnBudgets += delta
 	}
 }
 

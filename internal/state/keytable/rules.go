@@ -1,6 +1,10 @@
 package keytable
 
-import "math"
+import (
+	"math"
+
+	"github.com/leasemq/leasemq/internal/state/bookings"
+)
 
 // NoLimit stands for no limit in Limit.Running, and in the numbers of a KEY_LIMIT record.
 const NoLimit = math.MaxUint32
@@ -24,17 +28,22 @@ type Rules struct {
 	Rate Rate // limits all messages of the group together, with or without a key
 
 	MaxRunning uint32 // limits the leases and holds of the whole group (running.go); 0 is no limit
+
+	Budget    bookings.Budget // of the whole group
+	KeyBudget bookings.Budget // the default for keys that have no budget of their own
 }
 
 func (r Rules) none() bool {
-	return !r.Ordered && !r.Fair && r.PerKey == Unlimited && !r.Rate.IsSet() && r.MaxRunning == 0
+	return !r.Ordered && !r.Fair && r.PerKey == Unlimited && !r.Rate.IsSet() && r.MaxRunning == 0 &&
+		!r.Budget.IsSet() && !r.KeyBudget.IsSet()
 }
 
 // keyedGroup holds the rules of a group for which HasKeyRules is true.
 type keyedGroup struct {
 	Rules
-	own         map[uint64]OwnLimit // limits and pauses of individual keys, by key hash
-	numOwnRates int                 // how many of those limits have a rate
+	own           map[uint64]OwnLimit // limits and pauses of individual keys, by key hash
+	numOwnRates   int                 // how many of those limits have a rate
+	numOwnBudgets int                 // and how many have a budget
 	// countedSinceMs has the times at which a burst was added to a rate in use, or 0, at wholeGroup and anyKey.
 	countedSinceMs [2]int64
 
@@ -57,7 +66,7 @@ func (g *keyedGroup) limitOf(hash uint64) Limit {
 	return limit
 }
 
-// HasKeyRules reports whether a group has ordering, fairness, key limits, a rate or Rules.MaxRunning.
+// HasKeyRules reports whether a group has ordering, fairness, key limits, a rate, a budget or Rules.MaxRunning.
 func (t *Table) HasKeyRules(group uint32) bool { return t.keyedGroups[group] != nil }
 
 // HasRates reports whether a group, or one of its keys, has a rate.
@@ -86,7 +95,8 @@ func (t *Table) HoldsDead(group uint32) bool {
 // LimitsKeys reports whether a group is ordered, or has a limit for some key.
 func (t *Table) LimitsKeys(group uint32) bool {
 	g := t.keyedGroups[group]
-	return g != nil && (g.Ordered || g.PerKey.Running != NoLimit || g.PerKey.Rate.IsSet() || len(g.own) > 0)
+	return g != nil && (g.Ordered || g.PerKey.Running != NoLimit || g.PerKey.Rate.IsSet() || g.KeyBudget.IsSet() ||
+		len(g.own) > 0)
 }
 
 // WouldChange reports whether SetRules would change the rules of a group.
@@ -113,11 +123,17 @@ func (t *Table) SetRules(group uint32, rules Rules, stampMs int64) {
 	if g.PerKey.Rate.Burst != rules.PerKey.Rate.Burst && g.PerKey.Rate.spacesLike(rules.PerKey.Rate) {
 		hadLongWaits = false // the keys must still make up for their bursts
 	}
+	hasNewBudgets := g.Budget != rules.Budget || g.KeyBudget != rules.KeyBudget
+	t.countBudgeted(group, -1)
 	g.Rules = rules
+	t.countBudgeted(group, 1)
 	if hadLongWaits {
 		t.shortenWaits(group, stampMs)
 	}
 	t.dropKeyedGroupIfUnused(group)
+	if hasNewBudgets {
+		t.Bookings.GroupChanged(group)
+	}
 	t.recheckAllKeys()
 }
 
@@ -138,6 +154,8 @@ func (t *Table) dropKeyedGroupIfUnused(group uint32) {
 
 // DropRules removes the key rules and key limits of a deleted group.
 func (t *Table) DropRules(group uint32) {
+	t.countBudgeted(group, -1)
+	t.Bookings.DropGroup(group)
 	if g := t.keyedGroups[group]; g != nil {
 		t.noteNewBursts(group, Rules{}, 0)
 		t.changeRate(group, Rate{}, 0)

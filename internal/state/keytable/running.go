@@ -9,6 +9,12 @@ func (t *Table) LimitsRunning(group uint32) bool {
 	return g != nil && g.MaxRunning != 0
 }
 
+// ForbidsPrefetch reports whether a leased message takes something from the other messages of its group even before it
+// starts: a place under Rules.MaxRunning, or the units that it is expected to book.
+func (t *Table) ForbidsPrefetch(group uint32) bool {
+	return t.LimitsRunning(group) || t.HasBudgets(group)
+}
+
 // RunningRoom returns how many more messages of a group may run, and whether the group has Rules.MaxRunning.
 func (t *Table) RunningRoom(group uint32) (room int, limited bool) {
 	const unlimited = 1 << 30

@@ -5,9 +5,9 @@ package keytable
 
 // Startable counts messages that may start.
 type Startable struct {
-	// Allowed is how many could be leased together if their keys had no rates.
+	// Allowed is how many could be leased together if their keys had no rates and budgets.
 	Allowed uint64
-	// Due is how many of those the rates of their keys would have let start by now, had handlers been free.
+	// Due is how many of them those rates and budgets would have let start by now, had handlers been free.
 	Due uint64
 }
 
@@ -27,7 +27,7 @@ func (t *Table) StartableOfKey(group uint32, hash uint64, nowMs int64) Startable
 		leased = t.holds.perKey[groupKey{group, hash}]
 		room = limit.Running - min(limit.Running, leased)
 	}
-	s := Startable{uint64(room), uint64(room)}
+	s := Startable{uint64(room), uint64(min(room, t.BudgetRoomOfKey(group, hash, nowMs)))}
 	if limit.Rate.IsSet() {
 		p := t.paceOf(group, hash, limit.Rate, nextUs)
 		s.Due = min(s.Due, max(p.due(nowMs, leased > 0), uint64(p.room(nowMs))))

@@ -91,11 +91,12 @@ func (t *Table) AtRate(group uint32, nowMs int64) bool {
 }
 
 // RateTurns returns the slots of a group's subscriptions in the order in which they get its next starts. It returns nil
-// unless the group has a rate or Rules.MaxRunning, may start a message at nowMs and reads several topics.
+// unless the group has a rate, a budget or Rules.MaxRunning, may start a message at nowMs and reads several topics.
 func (t *Table) RateTurns(group uint32, nowMs int64) []uint32 {
 	starts, rated := t.StartRoom(group, nowMs)
 	places, limited := t.RunningRoom(group)
-	if !rated && !limited || starts == 0 || places == 0 || len(t.owner.Subs(group)) < 2 {
+	covered, budgeted := t.BudgetRoom(group, nowMs)
+	if !rated && !limited && !budgeted || min(starts, places, covered) == 0 || len(t.owner.Subs(group)) < 2 {
 		return nil
 	}
 	subs := t.owner.Subs(group)

@@ -32,6 +32,7 @@ import (
 	"github.com/leasemq/leasemq/internal/container/rowmap"
 	"github.com/leasemq/leasemq/internal/container/slab"
 	"github.com/leasemq/leasemq/internal/container/timingwheel"
+	"github.com/leasemq/leasemq/internal/state/bookings"
 )
 
 // Owner is what a Table needs from the table of leases. No method may change the Table.
@@ -46,7 +47,7 @@ type Owner interface {
 	LevelQueues(topic uint32) uint16
 	// KeyOpened is called when a key may start a message of a queue.
 	KeyOpened(slot uint32, queue uint16)
-	// RateOpened is called for each subscription of a group when its rate or Rules.MaxRunning allows another start.
+	// RateOpened is called for each subscription of a group when a limit of the whole group allows another start.
 	RateOpened(slot uint32)
 	// Violation is called when a precondition of a record does not hold. The Table ignores that part of the record.
 	Violation(what string)
@@ -56,6 +57,10 @@ type Owner interface {
 type Table struct {
 	owner Owner
 	links Links
+
+	// Bookings holds what groups and keys have used of their budgets (budget.go).
+	Bookings    *bookings.Table
+	numBudgeted int // the groups for which HasBudgets is true
 
 	keyedGroups   map[uint32]*keyedGroup // by group id
 	keyLimits     int                    // keys that have their own limit
@@ -94,7 +99,7 @@ type Table struct {
 
 // New returns an empty table.
 func New(owner Owner, links Links) *Table {
-	return &Table{
+	t := &Table{
 		owner:       owner,
 		links:       links,
 		keyedGroups: map[uint32]*keyedGroup{},
@@ -110,6 +115,8 @@ func New(owner Owner, links Links) *Table {
 		keyWheel:    timingwheel.New(0),
 		rankHeads:   map[uint32][]uint32{},
 	}
+	t.Bookings = bookings.New(bookingsOwner{t})
+	return t
 }
 
 func (t *Table) violate(format string, args ...any) { t.owner.Violation(fmt.Sprintf(format, args...)) }
@@ -122,7 +129,10 @@ func (t *Table) NextTimer() (atMs int64, ok bool) {
 	}
 	atMs, ok = t.holds.wheel.Next()
 	if keyMs, any := t.keyWheel.Next(); any && (!ok || keyMs < atMs) {
-		return keyMs, true
+		atMs, ok = keyMs, true
+	}
+	if budgetMs, any := t.Bookings.NextTimer(); any && (!ok || budgetMs < atMs) {
+		atMs, ok = budgetMs, true
 	}
 	return atMs, ok
 }
@@ -135,6 +145,7 @@ func (t *Table) recheckAllKeys() { t.recheckKeysBelow = t.keys.Rows.End() }
 func (t *Table) Advance(nowMs int64, limit int) (more bool) {
 	more = t.keyWheel.Advance(nowMs, limit, t.refreshKey)
 	more = t.forgetIdleKeys(nowMs, limit) || more
+	more = t.Bookings.Advance(limit) || more
 	for ; limit > 0 && t.recheckKeysBelow > 1; limit-- {
 		if t.recheckKeysBelow--; t.keys.Rows.Used(t.recheckKeysBelow) {
 			t.refreshKey(t.recheckKeysBelow)

@@ -8,6 +8,7 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/container/radix"
 	"github.com/leasemq/leasemq/internal/container/slab"
+	"github.com/leasemq/leasemq/internal/state/bookings"
 )
 
 // View is a frozen copy of a Table, from which another goroutine can write a snapshot.
@@ -16,6 +17,8 @@ type View struct {
 	Limits []codec.KeyRate
 	// Overrides has those limits and pauses that a KEY_OVERRIDE record has set, in the same order.
 	Overrides []codec.KeyOverride
+	// Accounts has the recent bookings of groups and keys.
+	Accounts bookings.View
 
 	cursors    *slab.Slab[cursor]
 	keyQueues  *slab.Slab[keyQueue]
@@ -35,7 +38,7 @@ func (t *Table) Freeze() *View {
 	return &View{
 		Limits: limits, Overrides: overrides, cursors: t.cursors.Freeze(), keyQueues: t.keyQueues.Freeze(),
 		keys: t.keys.Rows.Freeze(), keyMembers: t.keyMembers.Rows.Freeze(), holds: t.holds.rows.Freeze(),
-		index: t.index.Freeze(), windows: t.freezeWindows(), grantedMs: t.grantedMs,
+		index: t.index.Freeze(), windows: t.freezeWindows(), grantedMs: t.grantedMs, Accounts: t.Bookings.Freeze(),
 	}
 }
 
@@ -141,8 +144,9 @@ func (t *Table) Hash(put func(...uint64)) {
 	limits, overrides := t.keyLimitRecords()
 	for _, own := range overrides {
 		put(uint64(own.Group), codec.TagHash(string(own.Key)), uint64(own.Running)<<32|uint64(own.Starts),
-			uint64(own.PeriodMs), own.PauseEndMs)
+			uint64(own.PeriodMs), own.PauseEndMs, uint64(own.Budget)<<32|uint64(own.BudgetPeriodMs))
 	}
+	t.Bookings.Hash(put)
 	for _, own := range limits {
 		put(uint64(own.Group), codec.TagHash(string(own.Key)), uint64(own.Running)<<32|uint64(own.PerSecond))
 		if own.PeriodMs != 0 {
@@ -168,5 +172,6 @@ func (t *Table) RowBytes() int64 {
 	return int64(t.holds.rows.Len())*holdRowBytes + int64(t.cursors.Len())*(keysRowBytes+codec.RowBlockBytes) +
 		int64(t.Members()+t.blocked)*keyedBytes +
 		int64(len(t.windows)+t.numCountedSince)*windowRowBytes + int64(t.numWindowEntries)*countedBytes +
-		int64(t.keyLimits)*limitRowBytes + t.keyLimitBytes + int64(t.keys.Rows.Len())*startRowBytes
+		int64(t.keyLimits)*limitRowBytes + t.keyLimitBytes + int64(t.keys.Rows.Len())*startRowBytes +
+		int64(t.Bookings.Bytes())
 }

@@ -1,9 +1,9 @@
 // Package prefetch decides how many prefetched jobs a pop gets.
 //
 // A pop can mark a part of its jobs as prefetched. Those jobs start later than they are granted, which must harm neither
-// the shares of a fair group (fair.go) nor the rate of a group (rate.go). A group with the rule max-running prefetches
-// nothing, because such a job would take a place from a free handler elsewhere. In other groups, a pop gets all that it
-// asks for.
+// the shares of a fair group (fair.go) nor the rate of a group (rate.go). A group with a budget or the rule max-running
+// prefetches nothing, because such a job would take units or a place from a free handler elsewhere. In other groups, a
+// pop gets all that it asks for.
 package prefetch
 
 import (
@@ -53,7 +53,7 @@ func New(nd *node.Node) *Grants {
 
 // Allowed returns how many prefetched jobs a pop may get in addition to those for its free handlers.
 func (g *Grants) Allowed(p Pop, nowMs int64) int {
-	if p.Prefetch == 0 || g.node.State.Leases.Keys.LimitsRunning(p.Group) {
+	if p.Prefetch == 0 || g.node.State.Leases.Keys.ForbidsPrefetch(p.Group) {
 		return 0
 	}
 	table := g.node.State.Leases

@@ -1,0 +1,130 @@
+package leader
+
+import (
+	"fmt"
+
+	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/broker/internal/request"
+	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state/bookings"
+	"github.com/leasemq/leasemq/internal/storage/journal"
+	"github.com/leasemq/leasemq/protocol"
+)
+
+// This file serves BOOK and CORRECT_BOOKING. Package bookings has their rules.
+
+// readBook reads a BOOK, without the lock.
+func (ls *leases) readBook(o *Request, b []byte) error {
+	r, err := request.Decode[protocol.BookRequest](&o.Request, b)
+	if err != nil {
+		return err
+	}
+	o.Client.Touch(r.Session)
+	o.addTicket(&ls.Key, r.Receipt)
+	return r.Validate()
+}
+
+// book decides a BOOK. Each one counts as progress, so a job that waits does not look stalled.
+func (ls *leases) book(o *Request) {
+	r, table := o.Args.(*protocol.BookRequest), ls.State.Leases.Keys.Bookings
+	s, ok := ls.LiveSession(&o.Request, r.Session)
+	if !ok {
+		return
+	}
+	nowMs, id := ls.NowMs(), budgetID(s.Group, r.Key)
+	ls.stalls.MarkProgress(s.Slot, nowMs)
+	if !table.Applies(id) {
+		o.Reply(&protocol.BookAnswer{})
+		return
+	}
+	if _, ok := ls.checkHolder(o, r.Session); !ok {
+		return
+	}
+	held := &o.tickets[0].receipt
+	job := codec.JobPlace{Sub: held.Sub, Queue: held.Queue, Offset: held.Offset}
+	asked := bookings.Request{ID: id, Job: job, Number: r.Number, Units: r.Units}
+	if o.Refused(checkBookingSize(table, &asked)) || o.Refused(ls.Tx.Admit(bookingNeed)) {
+		table.EndWait(&asked)
+		return
+	}
+	rec := codec.Booking{Op: codec.BookingMade, Group: id.Group, Key: id.Key, Units: r.Units, AtMs: nowMs, Job: job}
+	answer := protocol.BookAnswer{AtMs: uint64(nowMs)}
+	if r.Withdraw {
+		rec.Op, answer.AtMs = codec.BookingWithdrawn, 0
+	} else if retryMs := table.Ask(&asked, nowMs); retryMs > 0 {
+		o.Reply(&protocol.BookAnswer{RetryMs: uint32(retryMs)})
+		return
+	}
+	ls.Tx.Append(&rec)
+	table.EndWait(&asked)
+	o.Reply(&answer)
+}
+
+var bookingNeed = journal.Need{Bytes: node.SmallRecordBytes, Disk: journal.ForState, What: "a booking"}
+
+func budgetID(group uint32, orderKey string) bookings.ID {
+	if orderKey == "" {
+		return bookings.ID{Group: group}
+	}
+	return bookings.ID{Group: group, Key: codec.TagHash(orderKey)}
+}
+
+// checkBookingSize refuses a booking that a budget could never cover.
+func checkBookingSize(table *bookings.Table, r *bookings.Request) error {
+	id, budget, isTooLarge := table.TooLarge(r)
+	if !isTooLarge {
+		return nil
+	}
+	owner := "group"
+	if id.Key != 0 {
+		owner = "order key"
+	}
+	return request.Refusal(protocol.LimitExceeded, uint64(budget.Units),
+		fmt.Sprintf("a booking of %d units exceeds the whole budget of the job's %s, which is %s",
+			r.Units, owner, protocol.TextOfBudget(budget.Units, budget.PeriodMs)))
+}
+
+// correctBooking decides a CORRECT_BOOKING.
+func (ls *leases) correctBooking(o *request.Request, r *protocol.CorrectBookingRequest) {
+	g, ok := ls.Group(o, r.Group)
+	if !ok {
+		return
+	}
+	id := budgetID(g.ID, r.Key)
+	if r.Used == r.Booked || !ls.State.Leases.Keys.Bookings.Applies(id) || o.Refused(ls.Tx.Admit(bookingNeed)) {
+		return
+	}
+	rec := codec.Booking{Group: id.Group, Key: id.Key}
+	if r.Used > r.Booked {
+		rec.Op, rec.Units, rec.AtMs = codec.BookingRaised, r.Used-r.Booked, ls.NowMs()
+	} else {
+		rec.Op, rec.Units, rec.AtMs = codec.BookingLowered, r.Booked-r.Used, int64(r.AtMs)
+	}
+	ls.Tx.Append(&rec)
+}
+
+// accountsPerHold is how many accounts of keys one hold of the lock removes.
+const accountsPerHold = 512
+
+// removeLapsedAccounts frees the memory of the keys whose budgets have recovered, and reports whether more are due.
+func (tk *ticker) removeLapsedAccounts() (more bool) {
+	list := tk.State.Leases.Keys.Bookings.Lapsed(accountsPerHold)
+	for i := range list {
+		need := journal.Need{Bytes: node.SmallRecordBytes, Disk: journal.ForDrops, Extra: true}
+		if !tk.TryWrite(need, func(tx *journal.Tx) { tx.Append(&list[i]) }) {
+			return false
+		}
+	}
+	return len(list) == accountsPerHold
+}
+
+// checkBudgets refuses budgets while some node of the cluster could not read them.
+func checkBudgets(rules *protocol.GroupRules, format uint32) error {
+	isSet := func(units uint32) bool { return units != 0 && units != protocol.UnlimitedUnits }
+	hasPeriod := protocol.IsLongPeriod(max(rules.BudgetPerMs, rules.KeyBudgetPerMs))
+	if format < codec.BudgetFormat && (isSet(rules.Budget) || isSet(rules.KeyBudget) || hasPeriod) {
+		return request.Refusal(protocol.Unsupported, 0, "a group can have a budget only when all nodes of the cluster "+
+			"run version 0.13 or later: upgrade them")
+	}
+	return nil
+}
