@@ -39,10 +39,8 @@ type Conn struct {
 
 	waits         waits.Conn // for jobs
 	waiting       waitlist.Conn[*Pop]
-	suspectHolder uint64 // the session that last received a suspect over this connection
-	// sawOwnLengths says that a message in the latest batch has specified its lease length, so that the next batch gets no
-	// runs. The encoder learns that only from the record, and would otherwise have to encode each such answer twice.
-	sawOwnLengths atomic.Bool
+	suspectHolder uint64      // the session that last received a suspect over this connection
+	sawOwnLengths atomic.Bool // see encoder.Pop
 }
 
 // HasWaits reports whether a WAIT of c is unanswered. It needs no lock.

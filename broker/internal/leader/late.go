@@ -2,10 +2,9 @@ package leader
 
 import (
 	"github.com/leasemq/leasemq/broker/internal/leader/deadletter"
+	"github.com/leasemq/leasemq/broker/internal/leader/encoder"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/delay"
 	"github.com/leasemq/leasemq/internal/state"
-	"github.com/leasemq/leasemq/internal/storage/history"
 	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/text/errorprint"
 )
@@ -21,59 +20,17 @@ import (
 // uncommittedText is the error of such a dead letter.
 const uncommittedText = "its transaction was never committed"
 
-// payloadOf returns the sender's encoding of the message in a verified record. flags come from its index entry.
-func payloadOf(flags uint32, record []byte) []byte {
-	assigned := codec.MessageAssignedBytes
-	if flags&delay.QueueEntryFlag != 0 {
-		assigned = codec.DelayedAssignedBytes
-	}
-	return record[codec.HeaderBytes+assigned:]
-}
-
-// checkDeliverable returns errUncommitted or errLate if the message in a verified record must not be delivered.
-func (en *encoder) checkDeliverable(w *Pop, row *popRow, record []byte) error {
-	switch payload := payloadOf(row.flags, record); {
-	case row.allowLate:
-	case codec.IsUncommitted(record, payload):
-		return errUncommitted
-	case !w.pull.on && codec.StartWithin(payload) != 0:
-		nowMs, aheadMs := en.DelayNowMs(), en.Delay.AheadMs()
-		deadline := state.DeadlineOf(record, row.flags, aheadMs)
-		if deadline.MissedAt(nowMs, aheadMs) {
-			return errLate
-		}
-		if row.attempts > immediateInterruptions { // a wait can follow this attempt, and the record is not at hand then
-			en.sessions.noteDeadline(interruptedJob{w.subID, place{row.queue, row.offset}}, deadline.WithinMs-(nowMs-deadline.FromMs))
-		}
-	}
-	return nil
-}
-
-// runsAnyway reports whether a message that checkDeliverable has refused with why is delivered, because it is a retried
-// dead letter, or because it is only late and cannot become a dead letter. It takes the lock.
-func (en *encoder) runsAnyway(w *Pop, row *popRow, why error) bool {
-	if w.pull.on {
-		return false
-	}
-	h, _ := en.HistoryOf(history.Message{Sub: w.subID, Queue: row.queue, Offset: row.offset})
-	en.Lock()
-	defer en.Unlock()
-	slot, ok := en.State.Leases.SlotOf(w.subID)
-	return why == errLate && !en.dead.HasRoom() ||
-		ok && deadletter.WasRetried(en.State.Leases.Look(slot, row.queue, row.offset), h.Attempts)
-}
-
 // deadLetterLate turns a leased message that its holder has not received into a dead letter. It needs the lock.
-func (en *encoder) deadLetterLate(w *Pop, row *undeliverableRow, token uint64) {
-	m := codec.Attempted{Sub: w.subID, Queue: row.queue, Offset: row.offset, Token: token}
+func (ps *pops) deadLetterLate(w *Pop, row *encoder.Undeliverable, token uint64) {
+	m := codec.Attempted{Sub: w.subID, Queue: row.Queue, Offset: row.Offset, Token: token}
 	attempt := deadletter.Attempt{End: codec.AttemptTooLate, Session: w.session, Message: m}
-	if row.why == errUncommitted {
+	if row.Why == encoder.ErrUncommitted {
 		attempt.Error, attempt.Print = uncommittedText, errorprint.Of(uncommittedText)
 	}
-	en.dead.CountDead(w.group, &m)
-	en.dead.NoteAttemptEnd(attempt)
-	en.leases.flushChange(en.leases.beginChange(w.subID, w.session, codec.ChangeEntry{
-		Queue: row.queue, Kind: codec.ChangeTooLate, Offset: row.offset, Token: token, AtMs: codec.DeadAtMs,
+	ps.dead.CountDead(w.group, &m)
+	ps.dead.NoteAttemptEnd(attempt)
+	ps.leases.flushChange(ps.leases.beginChange(w.subID, w.session, codec.ChangeEntry{
+		Queue: row.Queue, Kind: codec.ChangeTooLate, Offset: row.Offset, Token: token, AtMs: codec.DeadAtMs,
 	}))
 }
 

@@ -2,6 +2,7 @@ package leader
 
 import (
 	"github.com/hashicorp/golang-lru/v2/simplelru"
+	"github.com/leasemq/leasemq/broker/internal/leader/encoder"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/heartbeat"
@@ -95,11 +96,11 @@ func (ss *sessions) readyMs(m codec.Attempted, atMs int64) int64 {
 }
 
 // explainWait tells the session of w why the job of a row has waited, if its previous attempt was interrupted.
-func (ss *sessions) explainWait(w *Pop, row *popRow, token uint64) {
-	past, _ := ss.interrupted.Peek(interruptedJob{w.subID, place{row.queue, row.offset}})
-	if past.count > immediateInterruptions && past.attempt+1 == row.attempts {
+func (ss *sessions) explainWait(w *Pop, row *encoder.Row, token uint64) {
+	past, _ := ss.interrupted.Peek(interruptedJob{w.subID, place{row.Queue, row.Offset}})
+	if past.count > immediateInterruptions && past.attempt+1 == row.Attempts {
 		ss.notify(w.session, protocol.OpJobWaited, &protocol.JobWaited{
-			Session: w.session, Token: token, Queue: row.queue, Offset: row.offset, Interruptions: uint32(past.count),
+			Session: w.session, Token: token, Queue: row.Queue, Offset: row.Offset, Interruptions: uint32(past.count),
 		})
 	}
 }

@@ -16,12 +16,6 @@ import (
 // that record, so that no crash leaves a lease shorter than the answer stated. A repeated pop gets the leases
 // unchanged.
 
-// ownLength is a row of a pop's answer whose message specifies its lease length.
-type ownLength struct {
-	row int
-	ms  int64
-}
-
 const (
 	changeEntryBytes = 32 // in a CHANGE record
 
@@ -31,59 +25,49 @@ const (
 	ringPauses = 100
 )
 
-// noteLength notes the lease length that the message in row i specifies, if any.
-func (w *Pop) noteLength(i int, payload []byte) {
-	if !w.lengthOpen {
-		return
-	}
-	if ms := codec.Invisible(payload); ms > 0 {
-		w.result.lengths = append(w.result.lengths, ownLength{i, ms})
-	}
-}
-
 // fitLeases gives the leases of w the lengths that their messages specify, and updates the answer in frame. It returns
 // false if the log's buffer is full. It takes the lock.
-func (en *encoder) fitLeases(w *Pop, frame []byte) bool {
-	if len(w.result.lengths) == 0 || w.repeats != 0 {
+func (ps *pops) fitLeases(w *Pop, frame []byte) bool {
+	if len(w.result.Lengths) == 0 || w.repeats != 0 {
 		return true
 	}
 	need := journal.Need{
-		Bytes: len(w.result.lengths)*changeEntryBytes + node.SmallRecordBytes,
+		Bytes: len(w.result.Lengths)*changeEntryBytes + node.SmallRecordBytes,
 		Disk:  journal.ForState,
 	}
-	_, err := en.Write(need, func(*journal.Tx) error {
-		if en.subs.bySlot[w.sub].id == w.subID {
-			en.writeLengths(w, frame)
+	_, err := ps.Write(need, func(*journal.Tx) error {
+		if ps.subs.bySlot[w.sub].id == w.subID {
+			ps.writeLengths(w, frame)
 		}
 		return nil
 	})
 	return !errors.Is(err, journal.ErrBufferFull) // after any other refusal the leases stay as they were granted
 }
 
-func (en *encoder) writeLengths(w *Pop, frame []byte) {
-	g, _ := en.State.Sessions.GroupByID(w.group)
-	rules := g.Rules.Of(w.result.token)
-	nowMs := en.NowMs()
-	rec := en.leases.beginChange(w.subID, w.session)
-	for _, x := range w.result.lengths {
-		row := &w.result.rows[x.row]
-		got, ok := en.State.Leases.Granted(w.sub, row.queue, row.offset)
-		if !ok || got.Token != w.result.token || got.Ordinal != 0 {
+func (ps *pops) writeLengths(w *Pop, frame []byte) {
+	g, _ := ps.State.Sessions.GroupByID(w.group)
+	rules := g.Rules.Of(w.result.Token)
+	nowMs := ps.NowMs()
+	rec := ps.leases.beginChange(w.subID, w.session)
+	for _, x := range w.result.Lengths {
+		row := &w.result.Rows[x.Row]
+		got, ok := ps.State.Leases.Granted(w.sub, row.Queue, row.Offset)
+		if !ok || got.Token != w.result.Token || got.Ordinal != 0 {
 			continue
 		}
-		endMs := en.fittedEnd(w, x.ms, &got, rules)
+		endMs := ps.fittedEnd(w, x.Ms, &got, rules)
 		if endMs == got.EndMs {
 			continue
 		}
 		rec.Entries = append(rec.Entries, codec.ChangeEntry{
-			Queue: row.queue, Kind: codec.ChangeFitted, Offset: row.offset, Token: got.Token, AtMs: endMs,
+			Queue: row.Queue, Kind: codec.ChangeFitted, Offset: row.Offset, Token: got.Token, AtMs: endMs,
 		})
 		got.EndMs = endMs
-		putLeaseTerms(frame, x.row, rules, &got, nowMs)
+		putLeaseTerms(frame, x.Row, rules, &got, nowMs)
 	}
 	if len(rec.Entries) > 0 {
-		en.leases.flushChange(rec)
-		w.Gate = en.Log.Appended()
+		ps.leases.flushChange(rec)
+		w.Gate = ps.Log.Appended()
 	}
 }
 
@@ -96,15 +80,15 @@ func putLeaseTerms(frame []byte, row int, rules *protocol.GroupRules, got *lease
 // fittedEnd returns the end of a lease whose message specifies ms, within the rules of its group. It never shortens a
 // lease if the client does not support that, or if a repetition of the pop has already reported the original length. It
 // needs the lock.
-func (en *encoder) fittedEnd(w *Pop, ms int64, got *lease.Granted, rules *protocol.GroupRules) int64 {
+func (ps *pops) fittedEnd(w *Pop, ms int64, got *lease.Granted, rules *protocol.GroupRules) int64 {
 	ms = min(max(ms, protocol.MinInvisibleMs), int64(rules.MaxInvisibleMs))
 	if rules.MaxTotalMs > 0 {
 		ms = min(ms, int64(rules.MaxTotalMs))
 	}
 	mustNotShorten := w.conn.Features&protocol.FeatureOwnLengths == 0 ||
-		w.sequence != 0 && w.result.token <= en.pops.bySession[w.sessSlot].repeated
-	if ms == w.result.leaseMs || ms < w.result.leaseMs && mustNotShorten {
+		w.sequence != 0 && w.result.Token <= ps.bySession[w.sessSlot].repeated
+	if ms == w.result.LeaseMs || ms < w.result.LeaseMs && mustNotShorten {
 		return got.EndMs
 	}
-	return w.result.startMs + ms
+	return w.result.StartMs + ms
 }

@@ -3,6 +3,7 @@ package leader
 import (
 	"slices"
 
+	"github.com/leasemq/leasemq/broker/internal/leader/encoder"
 	"github.com/leasemq/leasemq/broker/internal/leader/waitlist"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
@@ -125,7 +126,7 @@ func (ps *pops) repeat(w *Pop, nowMs int64) waitlist.Outcome {
 	table := ps.State.Leases
 	g, _ := ps.State.Sessions.GroupByID(w.group)
 	res := &w.result
-	res.rows, res.terms, res.noted, res.checkpoints = res.rows[:0], res.terms[:0], false, nil
+	res.Rows, res.Terms, res.HasCheckpoints, res.Checkpoints = res.Rows[:0], res.Terms[:0], false, nil
 	if w.isSelective { // a crash may have kept the grant, and lost the record that undid a part of it
 		need := journal.Need{Bytes: undoBytes(protocol.MaxPopMessages) + node.SmallRecordBytes, Extra: true}
 		if !ps.TryWrite(need, func(*journal.Tx) { ps.planner.undoOtherTags(w, w.repeats) }) {
@@ -142,25 +143,26 @@ func (ps *pops) repeat(w *Pop, nowMs int64) waitlist.Outcome {
 		case !ps.IsValidEntry(entry):
 			entry = consumequeue.Entry{} // encodeFromDisk finds the message, or ends its lease
 		}
-		res.rows = append(res.rows, popRow{
-			offset: offset, position: entry.Position, size: entry.Size, flags: entry.Flags, queue: queue,
-			attempts: l.Attempts, failures: l.Failures, expiries: l.Expiries, losses: l.Losses, checkpoint: l.Checkpoint,
+		res.Rows = append(res.Rows, encoder.Row{
+			Offset: offset, Position: entry.Position, Size: entry.Size, Flags: entry.Flags, Queue: queue,
+			Attempts: l.Attempts, Failures: l.Failures, Expiries: l.Expiries, Losses: l.Losses,
+			Checkpoint: l.Checkpoint,
 		})
-		res.noted = res.noted || l.Checkpoint != 0
-		terms := leaseTerms{endMs: l.EndMs}
-		terms.renewals, terms.budgetMs = lease.Budget(g.Rules.Of(l.Token), l.Renewals, l.EndMs, l.SinceMs)
-		res.terms = append(res.terms, terms)
-		res.grantMs = l.SinceMs
+		res.HasCheckpoints = res.HasCheckpoints || l.Checkpoint != 0
+		terms := encoder.Terms{EndMs: l.EndMs}
+		terms.Renewals, terms.BudgetMs = lease.Budget(g.Rules.Of(l.Token), l.Renewals, l.EndMs, l.SinceMs)
+		res.Terms = append(res.Terms, terms)
+		res.GrantMs = l.SinceMs
 	})
 	switch {
 	case cold:
 		return ps.planner.awaitIndex(w.sub)
-	case len(res.rows) == 0:
+	case len(res.Rows) == 0:
 		return waitlist.Nothing
 	}
 	ps.flagSteps(w)
 	sub := table.At(w.sub)
-	res.token, res.leased, res.waiting = w.repeats, sub.Leased, sub.Waiting
+	res.Token, res.Leased, res.Waiting = w.repeats, sub.Leased, sub.Waiting
 	w.Status, w.Gate = protocol.OK, ps.Log.Appended()
 	run := &ps.bySession[w.sessSlot]
 	run.repeated = max(run.repeated, w.repeats)

@@ -2,6 +2,7 @@ package leader
 
 import (
 	"github.com/leasemq/leasemq/broker/internal/holdup"
+	"github.com/leasemq/leasemq/broker/internal/leader/encoder"
 	"github.com/leasemq/leasemq/broker/internal/leader/pick"
 	"github.com/leasemq/leasemq/broker/internal/leader/waitlist"
 	"github.com/leasemq/leasemq/broker/internal/node"
@@ -74,7 +75,7 @@ func (ps *pops) tryPull(w *Pop, nowMs int64) waitlist.Outcome {
 	n := assign.Name{Group: w.group, Topic: w.topic}
 	answer := func(status protocol.Status) waitlist.Outcome {
 		w.Status, w.Gate = status, ps.Log.Appended()
-		w.result.rows = w.result.rows[:0]
+		w.result.Rows = w.result.Rows[:0]
 		return waitlist.Granted
 	}
 	if reason, owns := ps.shares.Ownership(n, w.pull.queue, w.session, w.pull.claim); !owns {
@@ -95,7 +96,7 @@ func (ps *pops) tryPull(w *Pop, nowMs int64) waitlist.Outcome {
 	case waitlist.Granted:
 		w.Status = protocol.OK
 		w.Gate = max(ps.sessions.bySlot[w.sessSlot].gate, ps.subs.bySlot[w.sub].gate, ps.shares.Gate(n), ps.Tx.EpochGate)
-		ps.Stats.Pulled.Add(uint64(len(w.result.rows)))
+		ps.Stats.Pulled.Add(uint64(len(w.result.Rows)))
 	case waitlist.Nothing:
 		ps.subs.markExhausted(w.sub, w.pull.queue)
 	case waitlist.IndexLoading:
@@ -107,11 +108,11 @@ func (ps *pops) tryPull(w *Pop, nowMs int64) waitlist.Outcome {
 // planPull selects the next messages of a queue for a PULL, as far as the index is in memory.
 func (pl *planner) planPull(w *Pop, queueSlot uint32) waitlist.Outcome {
 	table, res, q := pl.State.Leases, &w.result, w.pull.queue
-	res.rows, res.noted, res.checkpoints = res.rows[:0], false, nil
+	res.Rows, res.HasCheckpoints, res.Checkpoints = res.Rows[:0], false, nil
 	ahead, bytes := table.Position(w.sub, q).Ahead > 0, 0
 	offset := max(w.pull.offset, pl.State.Topics.Queue(queueSlot).Begin)
 	topic, nothing := pl.topicOf(w.sub, pl.State.Topics.SlotOf(w.topic)), waitlist.Nothing
-	for passed := 0; offset < w.pull.end && len(res.rows) < w.max; offset++ {
+	for passed := 0; offset < w.pull.end && len(res.Rows) < w.max; offset++ {
 		if passed >= skipSlice {
 			nothing = waitlist.Searching
 			break
@@ -131,15 +132,17 @@ func (pl *planner) planPull(w *Pop, queueSlot uint32) waitlist.Outcome {
 			continue
 		}
 		size := codec.Padded(int(entry.Size))
-		if len(res.rows) > 0 && bytes+size > w.maxBytes {
+		if len(res.Rows) > 0 && bytes+size > w.maxBytes {
 			break
 		}
 		bytes += size
-		res.rows = append(res.rows, popRow{offset: offset, position: entry.Position, size: entry.Size, flags: entry.Flags, queue: q})
+		res.Rows = append(res.Rows, encoder.Row{
+			Offset: offset, Position: entry.Position, Size: entry.Size, Flags: entry.Flags, Queue: q,
+		})
 		pl.noteRead(w.sub, entry.Position)
 	}
 	w.pull.offset = max(w.pull.offset, offset)
-	if len(res.rows) > 0 {
+	if len(res.Rows) > 0 {
 		return waitlist.Granted
 	}
 	return nothing

@@ -149,7 +149,7 @@ func (ps *pops) endSearch(s *startSearch) {
 		for ; len(s.pops) > 0 && ps.EntriesHandled < node.EntriesPerHold; s.pops = s.pops[1:] {
 			w := s.pops[0].w
 			if ps.resumeStartingPop(s, s.pops[0]) {
-				ps.EntriesHandled += len(w.result.rows)
+				ps.EntriesHandled += len(w.result.Rows)
 				w.conn.Answer(w)
 			}
 			ps.EntriesHandled++

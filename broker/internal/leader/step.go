@@ -82,11 +82,11 @@ func (ps *pops) flagSteps(w *Pop) {
 	}
 	flags, forAll := ps.steps.CommonFlags(w.subID)
 	flags = steps.FlagsForClient(flags, w.conn.Features)
-	for i := range w.result.rows {
-		row := &w.result.rows[i]
-		if row.steps = flags; !forAll {
-			job := codec.JobPlace{Sub: w.subID, Queue: row.queue, Offset: row.offset}
-			row.steps = steps.FlagsForClient(ps.steps.Flags(job, w.topic), w.conn.Features)
+	for i := range w.result.Rows {
+		row := &w.result.Rows[i]
+		if row.Steps = flags; !forAll {
+			job := codec.JobPlace{Sub: w.subID, Queue: row.Queue, Offset: row.Offset}
+			row.Steps = steps.FlagsForClient(ps.steps.Flags(job, w.topic), w.conn.Features)
 		}
 	}
 }

@@ -16,7 +16,7 @@ import (
 // embeddingParts lists the types that embed *Leader, and so are one object with it. The list may only shrink. Give a new
 // subject a package of its own, with an interface for what it needs, as waitlist and stalls have.
 var embeddingParts = []string{
-	"admin", "declarations", "encoder", "leases", "planner", "pops", "sessions", "subscriptions", "ticker",
+	"admin", "declarations", "leases", "planner", "pops", "sessions", "subscriptions", "ticker",
 	"topicClaims", "unsentAnswers",
 }
 
@@ -146,7 +146,7 @@ func (x *b) forbidden() {
 var (
 	// passedAround lists the types that have no owner, because they go from subject to subject with a request,
 	// or are plain values.
-	passedAround = []string{"Request", "Pop", "popRow", "Conn", "Handler", "queueSet"}
+	passedAround = []string{"Request", "Pop", "Conn", "Handler", "queueSet"}
 	// readOnly lists the methods with pointer receivers, or of other packages, that change nothing.
 	readOnly = []string{"Load", "Next", "Peek", "any"}
 )

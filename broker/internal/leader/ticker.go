@@ -99,7 +99,8 @@ func (ld *Leader) Tick() { ld.ticker.tick(background.ByHand()) }
 
 // tick advances the lease clock, runs all due timers, and returns the time until the next tick. It takes the lock.
 func (tk *ticker) tick(run background.Run) time.Duration {
-	tk.encoder.discardUnusedReads()
+	tk.encoder.TrimCache(tk.Clock.Mono())
+	tk.Messages.TrimCache()
 	var rest node.Rest
 	for first := true; ; first = false {
 		more, held := tk.tickOnce(run, first)

@@ -4,6 +4,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/leasemq/leasemq/broker/internal/leader/encoder"
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/storage/journal"
@@ -56,13 +57,13 @@ type unsentAnswers struct {
 func (ua *unsentAnswers) add(w *Pop, read *popRead) {
 	// If a repetition has been answered, the consumer knows of the leases.
 	if w.unsent != nil || w.pull.on || w.Status != protocol.OK || w.repeats != 0 ||
-		ua.sessions.bySlot[w.sessSlot].id != w.session || w.result.token <= ua.pops.bySession[w.sessSlot].repeated {
+		ua.sessions.bySlot[w.sessSlot].id != w.session || w.result.Token <= ua.pops.bySession[w.sessSlot].repeated {
 		return
 	}
 	nowMs := ua.NowMs()
 	w.unsent = &unsentAnswer{
-		pop: w, session: w.session, sessSlot: w.sessSlot, subID: w.subID, token: w.result.token,
-		leaseMs: w.result.leaseMs, sinceMs: nowMs, extendMs: nowMs + w.result.leaseMs/lateShare + 1, read: read,
+		pop: w, session: w.session, sessSlot: w.sessSlot, subID: w.subID, token: w.result.Token,
+		leaseMs: w.result.LeaseMs, sinceMs: nowMs, extendMs: nowMs + w.result.LeaseMs/lateShare + 1, read: read,
 	}
 	ua.bySession[w.session] = append(ua.bySession[w.session], w.unsent)
 	ua.nextMs = min(ua.nextMs, w.unsent.extendMs)
@@ -195,12 +196,12 @@ func (ua *unsentAnswers) change(a *unsentAnswer, kind codec.ChangeKind, atMs int
 
 // send prepares the encoded answer in frame for leaving. If it is late, its leases start again. send returns the rows
 // that must not be delivered; the caller must then remove them from the pop, and encode it again.
-func (ua *unsentAnswers) send(w *Pop, frame []byte) (withdrawn []undeliverableRow) {
+func (ua *unsentAnswers) send(w *Pop, frame []byte) (withdrawn []encoder.Undeliverable) {
 	a, res, nowMs := w.unsent, &w.result, ua.NowMs()
 	waitedMs := nowMs - a.sinceMs
 	if a.pop == w && !a.released && waitedMs <= a.leaseMs/lateShare {
-		if len(res.lengths) > 0 { // a message's own length may be shorter than the wait
-			res.startMs = nowMs
+		if len(res.Lengths) > 0 { // a message's own length may be shorter than the wait
+			res.StartMs = nowMs
 		}
 		ua.remove(w)
 		return nil
@@ -218,14 +219,14 @@ func (ua *unsentAnswers) send(w *Pop, frame []byte) (withdrawn []undeliverableRo
 			ua.change(a, codec.ChangeUnseen, 0)
 		}
 	}
-	held := make([]lease.Granted, len(res.rows))
-	for i, row := range res.rows {
+	held := make([]lease.Granted, len(res.Rows))
+	for i, row := range res.Rows {
 		ok := a.pop == w && ua.subs.bySlot[w.sub].id == a.subID
 		if ok {
-			held[i], ok = ua.State.Leases.Granted(w.sub, row.queue, row.offset)
+			held[i], ok = ua.State.Leases.Granted(w.sub, row.Queue, row.Offset)
 		}
 		if !ok || held[i].Token != a.token {
-			withdrawn = append(withdrawn, undeliverableRow{popRow: row, why: errWithdrawn})
+			withdrawn = append(withdrawn, encoder.Undeliverable{Row: row, Why: errWithdrawn})
 		}
 	}
 	if withdrawn != nil {
@@ -233,7 +234,7 @@ func (ua *unsentAnswers) send(w *Pop, frame []byte) (withdrawn []undeliverableRo
 	}
 	restarted := ua.change(a, codec.ChangeFitted, nowMs+a.leaseMs)
 	if restarted {
-		res.startMs, w.Gate = nowMs, ua.Log.Appended()
+		res.StartMs, w.Gate = nowMs, ua.Log.Appended()
 	}
 	for i, got := range held {
 		if restarted {

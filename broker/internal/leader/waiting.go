@@ -65,9 +65,9 @@ func (e waitlistEnv) WakeEnded(nowMs int64) { e.ld.planner.wakeEnded(nowMs) }
 // unread output, because thousands of pops may then be due and every other request ends with a call of Serve.
 func (w *Pop) serveWeight() int {
 	if w.conn.Congested() {
-		return (len(w.result.rows) + popWeight) * congestedWeight
+		return (len(w.result.Rows) + popWeight) * congestedWeight
 	}
-	return len(w.result.rows)
+	return len(w.result.Rows)
 }
 
 // wait keeps w until it is granted messages or its await time is over.
@@ -81,7 +81,7 @@ func (ps *pops) wait(w *Pop) {
 	}
 	ps.waiting.Add(w, &w.conn.waiting, terms)
 	if len(w.conn.waiting.Pops()) > maxPopsWithBuffers {
-		w.result.rows, w.result.terms = nil, nil
+		w.result.Rows, w.result.Terms = nil, nil
 	}
 }
 
@@ -126,7 +126,7 @@ func (ps *pops) setEmpty(w *Pop) {
 	}
 	sub := ps.State.Leases.At(w.sub)
 	w.Status = protocol.Empty
-	w.result.leased, w.result.waiting = sub.Leased, sub.Waiting
+	w.result.Leased, w.result.Waiting = sub.Leased, sub.Waiting
 	w.Gate = ps.Log.Appended()
 }
 
