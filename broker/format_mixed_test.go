@@ -53,6 +53,7 @@ func TestMixedDirectory(t *testing.T) {
 		r.writeStatedRules(prefix + "stated")
 		r.writeKeyRates(prefix + "quotas")
 		r.writeKeyOverrides(prefix + "overrides")
+		r.writeBookings(prefix + "budget")
 		r.writeUniqueRules(prefix + "tagged")
 		r.writeWorker(prefix + "worker")
 		r.writeTaskGroups(prefix + "tasks")
@@ -79,7 +80,7 @@ func TestMixedDirectory(t *testing.T) {
 	wantAllRecordsOf(t, dir, 16)
 	wantRows(t, dir, codec.RowWorker, codec.RowTaskGroups, codec.RowKeyTag, codec.RowMemberCopy)
 	wantRows(t, dir, codec.RowJobTries, codec.RowStepTries)
-	wantRows(t, dir, codec.RowKeyOverride)
+	wantRows(t, dir, codec.RowKeyOverride, codec.RowKeyWindow, codec.RowAccount)
 	wantChangedRecordsOfVersion10(t, dir)
 	wantRowsOfVersion9(t, dir)
 	if *newArchive != "" {

@@ -27,7 +27,7 @@ type Booking struct {
 	Group uint32
 	Key   uint64 // the hash of the order key, or 0
 	Units uint32
-	AtMs  int64    // lease clock
+	AtMs  int64    // lease clock, at least 1; 0 in BookingsLapsed
 	Job   JobPlace // zero unless the booking is made or withdrawn
 }
 

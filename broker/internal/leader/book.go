@@ -31,8 +31,8 @@ func (ls *leases) book(o *Request) {
 	if !ok {
 		return
 	}
-	nowMs, id := ls.NowMs(), budgetID(s.Group, r.Key)
-	ls.stalls.MarkProgress(s.Slot, nowMs)
+	nowMs, id := bookingTimeMs(ls.NowMs()), budgetID(s.Group, r.Key)
+	ls.stalls.MarkProgress(s.Slot, ls.NowMs())
 	if !table.Applies(id) {
 		o.Reply(&protocol.BookAnswer{})
 		return
@@ -61,6 +61,9 @@ func (ls *leases) book(o *Request) {
 }
 
 var bookingNeed = journal.Need{Bytes: node.SmallRecordBytes, Disk: journal.ForState, What: "a booking"}
+
+// bookingTimeMs avoids the time 0, which stands for no booking.
+func bookingTimeMs(nowMs int64) int64 { return max(nowMs, 1) }
 
 func budgetID(group uint32, orderKey string) bookings.ID {
 	if orderKey == "" {
@@ -96,7 +99,7 @@ func (ls *leases) correctBooking(o *request.Request, r *protocol.CorrectBookingR
 	}
 	rec := codec.Booking{Group: id.Group, Key: id.Key}
 	if r.Used > r.Booked {
-		rec.Op, rec.Units, rec.AtMs = codec.BookingRaised, r.Used-r.Booked, ls.NowMs()
+		rec.Op, rec.Units, rec.AtMs = codec.BookingRaised, r.Used-r.Booked, bookingTimeMs(ls.NowMs())
 	} else {
 		rec.Op, rec.Units, rec.AtMs = codec.BookingLowered, r.Booked-r.Used, int64(r.AtMs)
 	}

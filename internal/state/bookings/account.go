@@ -122,7 +122,7 @@ func (t *Table) add(id ID, r *codec.Booking) {
 			copy(a.sizes[1:], a.sizes[:])
 			a.sizes[0] = r.Units
 		}
-		t.store(a, booked, max(a.latestMs, r.AtMs, 1))
+		t.store(a, booked, max(a.latestMs, r.AtMs))
 		t.refresh(a)
 	}
 }
