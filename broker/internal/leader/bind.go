@@ -88,7 +88,7 @@ func (sb *subscriptions) handleSubscribe(o *request.Request, r *protocol.Subscri
 		if version < 3 {
 			start = start.withoutWarning()
 		}
-		return sb.bindGroup(&b, filterHashes(r.Tags), start)
+		return sb.bindGroup(&b, node.FilterHashes(r.Tags), start)
 	})
 }
 
@@ -109,7 +109,9 @@ func (sb *subscriptions) bindGroup(b *binding, filter []uint64, start foundStart
 			return nil, sb.filterConflict(sub.Slot)
 		}
 		if len(filter) > 0 {
-			sb.TryWrite(node.NewState(node.SmallRecordBytes), func(*journal.Tx) { sb.claimFilter(b.group, b.topic) })
+			sb.TryWrite(node.NewState(node.SmallRecordBytes), func(*journal.Tx) {
+				sb.declarations.ClaimFilter(b.group, b.topic)
+			})
 		}
 		return &protocol.SubscribeAnswer{}, nil
 	}
@@ -134,7 +136,7 @@ func (sb *subscriptions) bind(group, topicSlot uint32, filter, starts []uint64) 
 	var err error
 	_, refusal := sb.Tx.Write(bindNeed, func(*journal.Tx) {
 		if _, err = sb.subscribe(group, topicSlot, filter, starts); err == nil && len(filter) > 0 {
-			sb.claimFilter(group, sb.State.Topics.At(topicSlot).ID)
+			sb.declarations.ClaimFilter(group, sb.State.Topics.At(topicSlot).ID)
 		}
 	})
 	sb.serveWaitingPops()

@@ -109,7 +109,7 @@ func (ls *leases) change(o *Request) {
 	}
 	g, _ := ls.State.Sessions.GroupByID(s.Group)
 	nowMs := ls.NowMs()
-	maxFailures, full := ls.declarations.maxFailuresOf(&s, &g), !ls.dead.HasRoom()
+	maxFailures, full := ls.declarations.MaxFailuresOf(&s, &g), !ls.dead.HasRoom()
 	if full {
 		maxFailures = 0
 	}

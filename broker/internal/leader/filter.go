@@ -19,15 +19,6 @@ import (
 var errOtherFilter = request.Refusal(protocol.FilterConflict, 0,
 	"the group reads the topic with another tag filter; leasemq group filter changes it")
 
-func filterHashes(tags []string) []uint64 {
-	hashes := make([]uint64, 0, len(tags))
-	for _, tag := range tags {
-		hashes = append(hashes, codec.TagHash(tag))
-	}
-	slices.Sort(hashes)
-	return slices.Compact(hashes)
-}
-
 // fitsFilter reports whether a pop that asks for the given tag hashes may use the subscription's filter.
 func (sb *subscriptions) fitsFilter(sessSlot uint32, sub *lease.Sub, asked []uint64) bool {
 	have := sb.State.Leases.Filter(sub.Slot)
@@ -59,7 +50,7 @@ func (sb *subscriptions) setFilter(o *request.Request, r *protocol.SetFilterRequ
 	if !ok {
 		return
 	}
-	filter := filterHashes(r.Tags)
+	filter := node.FilterHashes(r.Tags)
 	a := protocol.SetFilterAnswer{
 		Changed: !slices.Equal(sb.State.Leases.Filter(sub.Slot), filter), Waiting: sub.Waiting + sub.Suspended,
 	}
@@ -81,7 +72,7 @@ func (sb *subscriptions) setFilter(o *request.Request, r *protocol.SetFilterRequ
 		return
 	case !a.Changed:
 		if sb.Tx.Admit(node.NewState(node.SmallRecordBytes)) == nil { // a full disk must not make a repeated request fail
-			sb.claimFilter(sub.Group, sub.Topic)
+			sb.declarations.ClaimFilter(sub.Group, sub.Topic)
 		}
 		return
 	case o.Refused(sb.Tx.Admit(journal.Need{
@@ -89,7 +80,7 @@ func (sb *subscriptions) setFilter(o *request.Request, r *protocol.SetFilterRequ
 	})):
 		return
 	}
-	sb.claimFilter(sub.Group, sub.Topic)
+	sb.declarations.ClaimFilter(sub.Group, sub.Topic)
 	sb.replaceFilter(&sub, filter)
 }
 

@@ -40,11 +40,9 @@ func (ad *admin) createGroup(name string, rules protocol.GroupRules, named, set 
 	}
 	id := ad.State.Sessions.NextGroupID()
 	ad.writeRules(codec.OpCreate, id, name, protocol.GroupRules{}, rules, inForce)
-	sources := declared.NewGroup(ad.rulesOf(id).Rules)
+	sources := declared.NewGroup(ad.declarations.RulesOf(id).Rules)
 	sources.Name(named, set)
-	if rec := ad.sourcesRecord(id, &sources); rec != nil {
-		ad.Tx.Append(rec)
-	}
+	ad.declarations.StoreSources(id, &sources)
 	return nil
 }
 
@@ -155,13 +153,11 @@ func (ad *admin) changeRules(o *request.Request, r *protocol.GroupRequest, named
 		return
 	}
 	ad.replaceRules(&g, rules, r.Rules.Names())
-	sources := ad.rulesOf(g.ID)
+	sources := ad.declarations.RulesOf(g.ID)
 	sources.RememberSeen(ad.State.Sessions.Stated(g.ID))
 	sources.Name(named, r.Rules.Names())
-	if rec := ad.sourcesRecord(g.ID, &sources); rec != nil {
-		ad.Tx.Append(rec)
-	}
-	ad.declarations.decideRules(o, g.ID)
+	ad.declarations.StoreSources(g.ID, &sources)
+	ad.declarations.DecideRules(o, g.ID)
 }
 
 // replaceRules gives a group valid rules, of which those in set have been set explicitly.
@@ -205,7 +201,7 @@ func (ad *admin) deleteGroup(o *request.Request, r *protocol.NameRequest) {
 	ad.keys.ForgetGroup(g.ID)
 	delete(ad.Measures.Groups, g.ID)
 	ad.Tasks.Forget(g.ID, 0)
-	ad.declarations.groupDeleted(g.ID)
+	ad.declarations.GroupDeleted(g.ID)
 	ad.subs.groupDeleted(g.ID, subs)
 }
 

@@ -77,7 +77,8 @@ func (sb *subscriptions) joinAt(
 func (sb *subscriptions) join(
 	s *heartbeat.Session, r *protocol.JoinTopicRequest, topicSlot uint32, start *foundStart,
 ) (*protocol.JoinTopicAnswer, error) {
-	sub, err := sb.open(s.Slot, s.Group, topicSlot, filterHashes(r.FilterTags), r.Start == protocol.StartTime, start)
+	filter := node.FilterHashes(r.FilterTags)
+	sub, err := sb.open(s.Slot, s.Group, topicSlot, filter, r.Start == protocol.StartTime, start)
 	if err != nil {
 		return nil, err
 	}

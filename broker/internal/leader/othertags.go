@@ -207,6 +207,7 @@ func (pl *planner) sessionWants(id uint64, sub *lease.Sub, hash uint64) bool {
 	if x := pl.tagsOf(live.Slot); x.subID == sub.ID {
 		return namesTag(x.named, hash)
 	}
-	c := pl.declarations.bySession[id]
-	return c != nil && c.Topic == pl.State.Topics.Name(pl.State.Topics.SlotOf(sub.Topic)) && namesTag(filterHashes(c.Tags), hash)
+	topic, tags, ok := pl.declarations.TagsOf(id)
+	return ok && topic == pl.State.Topics.Name(pl.State.Topics.SlotOf(sub.Topic)) &&
+		namesTag(node.FilterHashes(tags), hash)
 }

@@ -311,7 +311,7 @@ func (ss *sessions) endSession(id uint64, cause codec.EndCause) {
 	}
 	ss.stalls.SessionEnded(&s)
 	ss.Tasks.SessionEnded(id, nowMs)
-	ss.declarations.sessionEnded(&s, nowMs)
+	ss.declarations.SessionEnded(&s, nowMs)
 	ss.bySlot[s.Slot].id, ss.bySlot[s.Slot].toldOn = 0, nil
 	ss.front.SessionEnded(id, endReason(cause))
 }

@@ -112,7 +112,7 @@ type startingPop struct {
 
 func (s *startSearch) add(w *Pop, r *protocol.PopRequest) {
 	w.starting, w.topic = true, s.topic
-	pop := &startingPop{w: w, filter: filterHashes(r.FilterTags), namesTime: r.Start == protocol.StartTime}
+	pop := &startingPop{w: w, filter: node.FilterHashes(r.FilterTags), namesTime: r.Start == protocol.StartTime}
 	s.pops = append(s.pops, pop)
 	if w.sequence == 0 {
 		return

@@ -16,8 +16,7 @@ import (
 // embeddingParts lists the types that embed *Leader, and so are one object with it. The list may only shrink. Give a new
 // subject a package of its own, with an interface for what it needs, as waitlist and stalls have.
 var embeddingParts = []string{
-	"admin", "declarations", "leases", "planner", "pops", "sessions", "subscriptions", "ticker",
-	"topicClaims", "unsentAnswers",
+	"admin", "leases", "planner", "pops", "sessions", "subscriptions", "ticker", "unsentAnswers",
 }
 
 func TestNoFurtherTypeEmbedsTheLeader(t *testing.T) {

@@ -210,7 +210,7 @@ func (tk *ticker) runTimers(nowMs int64, first bool) (more bool) {
 	more = tk.sessions.watchSessions(nowMs) || more
 	tk.shares.TakeOverdueQueues(nowMs)
 	more = tk.stalls.Tick(nowMs, expireSlice, node.EntriesPerHold) || more
-	more = tk.declarations.tick(nowMs) || more
+	more = tk.declarations.Tick(nowMs) || more
 	more = tk.waiting.Expire(nowMs, expireSlice) || more
 	more = tk.waits.Tick(nowMs) || more
 	more = tk.steps.Sweep(nowMs) || more

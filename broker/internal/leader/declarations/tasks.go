@@ -1,4 +1,4 @@
-package leader
+package declarations
 
 import (
 	"cmp"
@@ -17,8 +17,8 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// This file applies declarations to the unique rules and the schedules of tasks. Both belong to a topic, so the claims of all
-// of its groups count.
+// This file applies declarations to the unique rules and the schedules of tasks. Both belong to a topic, so the claims
+// of all of its groups count.
 
 // taskClaims is what the claims on a topic say about one task.
 type taskClaims struct {
@@ -34,7 +34,7 @@ type taskClaims struct {
 
 // topicClaims is one decision about the tasks of a topic.
 type topicClaims struct {
-	*declarations
+	*Declarations
 	request    *request.Request // that has led to the decision, or nil
 	name       string
 	id         uint32
@@ -43,25 +43,27 @@ type topicClaims struct {
 	keepsAll   bool // nothing may be removed yet
 }
 
-func (dc *declarations) decideTasks(o *request.Request, topic string) {
-	slot, exists := dc.State.Topics.Named(topic)
+// DecideTasks gives the tasks of a topic the unique rules and schedules that follow from its claims. o is the request
+// that has led to the decision, or nil.
+func (dc *Declarations) DecideTasks(o *request.Request, topic string) {
+	slot, exists := dc.state.Topics.Named(topic)
 	claims := dc.byTopic[topic]
 	if !exists || len(claims) == 0 {
 		return
 	}
-	t := topicClaims{declarations: dc, request: o, name: topic, id: dc.State.Topics.At(slot).ID, group: claims[0].key.group}
+	t := topicClaims{Declarations: dc, request: o, name: topic, id: dc.state.Topics.At(slot).ID, group: claims[0].key.group}
 	t.hasUnknown = t.awaitsOtherGroup()
 	byTask := map[string]*taskClaims{}
 	for _, c := range claims {
 		t.hasUnknown = t.hasUnknown || dc.hasUnknown(c.key.group)
-		t.keepsAll = t.keepsAll || t.hasUnknown || dc.NowMs() < dc.byGroup[c.key.group].keepUntilMs
+		t.keepsAll = t.keepsAll || t.hasUnknown || dc.log.NowMs() < dc.byGroup[c.key.group].keepUntilMs
 		for _, rule := range c.Tasks {
 			if byTask[rule.Tag] == nil {
 				byTask[rule.Tag] = new(taskClaims)
 			}
 			byTask[rule.Tag].add(c, rule)
 		}
-		dc.EntriesHandled += len(c.Tasks) / node.LooksPerEntry
+		*dc.entriesHandled += len(c.Tasks) / node.LooksPerEntry
 	}
 	stored := dc.schedules.OfTasks(t.id, topic)
 	for _, name := range slices.Sorted(maps.Keys(byTask)) {
@@ -71,12 +73,12 @@ func (dc *declarations) decideTasks(o *request.Request, topic string) {
 	}
 }
 
-// awaitsOtherGroup reports whether a group that reads the topic has a worker whose declaration is not known. No event may
-// tell the topic when that ends, so its tasks are decided again after that group's session timeout.
+// awaitsOtherGroup reports whether a group that reads the topic has a worker whose declaration is not known. No event
+// may tell the topic when that ends, so its tasks are decided again after that group's session timeout.
 func (t *topicClaims) awaitsOtherGroup() (awaits bool) {
-	for _, slot := range t.State.Leases.SubsOf(t.id) {
-		if other, _ := t.State.Sessions.GroupByID(t.State.Leases.At(slot).Group); t.declarations.hasUnknown(other.ID) {
-			t.decideAt(t.byGroup[t.group], t.NowMs()+int64(other.Rules.SessionTimeoutMs))
+	for _, slot := range t.state.Leases.SubsOf(t.id) {
+		if other, _ := t.state.Sessions.GroupByID(t.state.Leases.At(slot).Group); t.Declarations.hasUnknown(other.ID) {
+			t.decideAt(t.byGroup[t.group], t.log.NowMs()+int64(other.Rules.SessionTimeoutMs))
 			awaits = true
 		}
 	}
@@ -101,7 +103,7 @@ func (x *taskClaims) add(c *claim, rule protocol.UniqueRule) {
 }
 
 func (t *topicClaims) decideUniqueRule(task string, x *taskClaims) {
-	topics := t.State.Topics
+	topics := t.state.Topics
 	current, exists := topics.StoredUniqueRule(t.id, task)
 	rec, text := codec.UniqueRule{Topic: t.id, Tag: []byte(task), Removed: true}, "removed"
 	switch {
@@ -110,7 +112,7 @@ func (t *topicClaims) decideUniqueRule(task string, x *taskClaims) {
 	case x.hasRule:
 		safer := declared.SaferUniqueRule(cmp.Or(topics.UniqueRuleOf(topics.At(topics.SlotOf(t.id)), 0).ForMs, protocol.DefaultUniqueKeyMs))
 		next, ok := declared.ChooseOrCreate(current, exists, x.rules, t.hasUnknown, safer)
-		if !ok || !exists && t.sender.AdmitUniqueRules(t.id, t.name, 1) != nil {
+		if !ok || !exists && t.admin.AdmitUniqueRule(t.id, t.name) != nil {
 			return
 		}
 		rec, text = codec.UniqueRule{Topic: t.id, Tag: rec.Tag, Declared: true, Until: uint8(next.Until), ForMs: next.ForMs}, next.String()
@@ -118,7 +120,7 @@ func (t *topicClaims) decideUniqueRule(task string, x *taskClaims) {
 		return
 	}
 	t.write(t.group, node.SmallRecordBytes, func() {
-		t.Tx.Append(&rec)
+		t.log.Append(&rec)
 		t.noteChange(t.request, actionlog.Entry{Action: "topic unique", Topic: t.name, Details: fmt.Sprintf("%q: %s", task, text)})
 	})
 }
@@ -151,36 +153,36 @@ func (t *topicClaims) decideSchedule(task string, x *taskClaims, stored *state.S
 	}
 }
 
-// decideGroups stores the groups that run a task, if its unique keys or its ticks depend on whether a job is open. That needs no
-// right to manage the topic, because the rule may be the operator's.
+// decideGroups stores the groups that run a task, if its unique keys or its ticks depend on whether a job is open. That
+// needs no right to manage the topic, because the rule may be the operator's.
 //
-// A group whose workers no longer count is removed as soon as another one declares the task. It may have been renamed, and would
-// then hold the keys forever. So it does not wait, as a rule does, for workers that may start soon.
+// A group whose workers no longer count is removed as soon as another one declares the task. It may have been renamed,
+// and would then hold the keys forever. So it does not wait, as a rule does, for workers that may start soon.
 func (t *topicClaims) decideGroups(task string, x *taskClaims, schedule *state.Schedule) {
 	rec := codec.TaskGroups{Topic: t.id, TagHash: codec.TagHash(task)}
-	current := t.State.TaskGroups.Of(t.id, rec.TagHash)
-	rec.Groups = slices.DeleteFunc(slices.Clone(current), func(id uint32) bool { return !t.declarations.hasUnknown(id) })
-	rule, _ := t.State.Topics.StoredUniqueRule(t.id, task)
+	current := t.state.TaskGroups.Of(t.id, rec.TagHash)
+	rec.Groups = slices.DeleteFunc(slices.Clone(current), func(id uint32) bool { return !t.Declarations.hasUnknown(id) })
+	rule, _ := t.state.Topics.StoredUniqueRule(t.id, task)
 	if x.freesKeyEarly || rule.Until != protocol.UniqueUntilWindow || schedule != nil && schedule.SkipIfOpen {
 		rec.Groups = slices.Compact(slices.Sorted(slices.Values(append(rec.Groups, x.groups...))))
 	}
-	if len(rec.Groups) > codec.MaxTaskGroups || len(current) == 0 && t.State.TaskGroups.Len() >= protocol.MaxUniqueRules {
+	if len(rec.Groups) > codec.MaxTaskGroups || len(current) == 0 && t.state.TaskGroups.Len() >= protocol.MaxUniqueRules {
 		rec.Groups = nil
 	}
-	if t.Journal.Format() >= codec.TaskGroupsFormat && !slices.Equal(rec.Groups, current) {
-		t.write(t.group, node.SmallRecordBytes, func() { t.Tx.Append(&rec) })
+	if t.log.Format() >= codec.TaskGroupsFormat && !slices.Equal(rec.Groups, current) {
+		t.write(t.group, node.SmallRecordBytes, func() { t.log.Append(&rec) })
 	}
 }
 
 // isOverridden reports whether an operator has set the unique rule of a task.
-func (dc *declarations) isOverridden(topicSlot uint32, r protocol.UniqueRule) bool {
-	stored, ok := dc.State.Topics.StoredUniqueRule(dc.State.Topics.At(topicSlot).ID, r.Tag)
+func (dc *Declarations) isOverridden(topicSlot uint32, r protocol.UniqueRule) bool {
+	stored, ok := dc.state.Topics.StoredUniqueRule(dc.state.Topics.At(topicSlot).ID, r.Tag)
 	return ok && !stored.Declared
 }
 
 // hasUniqueRule reports whether the rule that applies to a task does what r says.
-func (dc *declarations) hasUniqueRule(topicSlot uint32, r protocol.UniqueRule) bool {
-	topics := dc.State.Topics
+func (dc *Declarations) hasUniqueRule(topicSlot uint32, r protocol.UniqueRule) bool {
+	topics := dc.state.Topics
 	got, ok := topics.StoredUniqueRule(topics.At(topicSlot).ID, r.Tag)
 	if !ok {
 		got = topics.UniqueRuleOf(topics.At(topicSlot), 0)
@@ -189,8 +191,8 @@ func (dc *declarations) hasUniqueRule(topicSlot uint32, r protocol.UniqueRule) b
 }
 
 // overridesOfTasks returns the unique rules and schedules of a claim that do not apply.
-func (dc *declarations) overridesOfTasks(c *claim) (list []protocol.Override) {
-	slot, exists := dc.State.Topics.Named(c.Topic)
+func (dc *Declarations) overridesOfTasks(c *claim) (list []protocol.Override) {
+	slot, exists := dc.state.Topics.Named(c.Topic)
 	whyNot := declared.WhyOthers + "; or the broker has no room for it"
 	if !c.key.mayManageTopic {
 		whyNot = "the worker's user may not manage the topic"
@@ -201,13 +203,13 @@ func (dc *declarations) overridesOfTasks(c *claim) (list []protocol.Override) {
 		}
 		return list
 	}
-	topic := dc.State.Topics.At(slot)
+	topic := dc.state.Topics.At(slot)
 	stored := dc.schedules.OfTasks(topic.ID, c.Topic)
 	for _, r := range c.Tasks {
 		if r.Declared && !dc.hasUniqueRule(slot, r) {
 			x := protocol.Override{
 				Subject: "unique rule of " + r.Tag, Declared: r.String(), Why: whyNot,
-				Value: dc.State.Topics.UniqueRuleOf(topic, codec.TagHash(r.Tag)).String(),
+				Value: dc.state.Topics.UniqueRuleOf(topic, codec.TagHash(r.Tag)).String(),
 			}
 			if dc.isOverridden(slot, r) {
 				x.Why = fmt.Sprintf("an operator has set the rule; to undo that, run leasemq topic unique %s --tag %s --hand-back", c.Topic, commandtext.Word(r.Tag))
@@ -219,32 +221,4 @@ func (dc *declarations) overridesOfTasks(c *claim) (list []protocol.Override) {
 		}
 	}
 	return list
-}
-
-// afterWrite follows a request that may have changed the unique rules or schedules of a topic.
-func (dc *declarations) afterWrite(o *request.Request, topic string) {
-	if o.Status == protocol.OK {
-		dc.decideTasks(o, topic)
-	}
-}
-
-func (dc *declarations) putUniqueRules(o *request.Request, r *protocol.PutUniqueRulesRequest) {
-	dc.sender.PutUniqueRules(o, r)
-	dc.afterWrite(o, r.Topic)
-}
-
-func (dc *declarations) putSchedule(o *request.Request) {
-	dc.schedules.DecidePut(o)
-	dc.afterWrite(o, o.Args.(*schedules.Put).Topic)
-}
-
-func (dc *declarations) deleteSchedule(o *request.Request, r *protocol.NameRequest) {
-	topic := dc.schedules.TopicOfNamed(r.Name)
-	dc.schedules.Delete(o, r)
-	dc.afterWrite(o, topic)
-}
-
-func (dc *declarations) changeSchedule(o *request.Request, r *protocol.ChangeScheduleRequest) {
-	dc.schedules.Change(o, r)
-	dc.afterWrite(o, dc.schedules.TopicOfNamed(r.Name)) // a resumed schedule may no longer be declared
 }

@@ -1,4 +1,4 @@
-package leader
+package declarations
 
 import (
 	"fmt"
@@ -15,10 +15,10 @@ import (
 // maxCommandBytes keeps a list of commands far enough below the size of an error, which would cut one of them short.
 const maxCommandBytes = 32 << 10
 
-// prepareTopic creates the missing topic of a starting worker whose tasks have unique rules or schedules. It refuses the worker
-// if its user may not store one that is missing, or if a schedule cannot be sent.
-func (dc *declarations) prepareTopic(o *request.Request, c *claim) error {
-	_, exists := dc.State.Topics.Named(c.Topic)
+// prepareTopic creates the missing topic of a starting worker whose tasks have unique rules or schedules. It refuses
+// the worker if its user may not store one that is missing, or if a schedule cannot be sent.
+func (dc *Declarations) prepareTopic(o *request.Request, c *claim) error {
+	_, exists := dc.state.Topics.Named(c.Topic)
 	switch {
 	case len(c.schedules) == 0 && !slices.ContainsFunc(c.Tasks, func(r protocol.UniqueRule) bool { return r.Declared }):
 		return nil
@@ -26,7 +26,7 @@ func (dc *declarations) prepareTopic(o *request.Request, c *claim) error {
 		return refusalWith(dc.missingCommands(c), o, c.Topic)
 	case !exists:
 		o.Create = c.Create
-		dc.admin.topicForMessages(o, c.Topic, c.Priorities) // after a refusal, the first pop creates the topic or says why not
+		dc.admin.CreateTopic(o, c.Topic, c.Priorities) // after a refusal, the first pop creates the topic or says why not
 		return nil
 	}
 	for _, s := range c.Schedules {
@@ -37,10 +37,10 @@ func (dc *declarations) prepareTopic(o *request.Request, c *claim) error {
 	return nil
 }
 
-// missingCommands returns the commands that store the unique rules and the schedules which a claim lacks, in the order in
-// which they must run.
-func (dc *declarations) missingCommands(c *claim) (commands []string) {
-	slot, exists := dc.State.Topics.Named(c.Topic)
+// missingCommands returns the commands that store the unique rules and the schedules which a claim lacks, in the order
+// in which they must run.
+func (dc *Declarations) missingCommands(c *claim) (commands []string) {
+	slot, exists := dc.state.Topics.Named(c.Topic)
 	for _, r := range c.Tasks {
 		if r.Declared && (!exists || !dc.isOverridden(slot, r) && !dc.hasUniqueRule(slot, r)) {
 			commands = append(commands, commandtext.TopicUnique(c.Topic, r))
@@ -64,8 +64,8 @@ func (dc *declarations) missingCommands(c *claim) (commands []string) {
 	return commands
 }
 
-// refusalWith returns the refusal of a worker for which an operator must run commands, or nil if there are none. Its text ends
-// with them, so that they can be copied.
+// refusalWith returns the refusal of a worker for which an operator must run commands, or nil if there are none. Its
+// text ends with them, so that they can be copied.
 func refusalWith(commands []string, o *request.Request, topic string) error {
 	if len(commands) == 0 {
 		return nil

@@ -1,4 +1,4 @@
-package leader
+package declarations
 
 import (
 	"bytes"
@@ -15,7 +15,6 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/heartbeat"
 	"github.com/leasemq/leasemq/internal/storage/actionlog"
-	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -25,25 +24,7 @@ const (
 	claimOverhead = 1 << 10
 	// redecideAfterMs is the time after which a decision is repeated if the log had no room for it.
 	redecideAfterMs = 1000
-	declareLogBytes = 3 * node.SmallRecordBytes // a group and a topic
 )
-
-// declarations knows what the workers declare. It keeps the rules of groups (declaredrules.go), their filters
-// (declaredfilters.go) and the unique rules and schedules of tasks (declaredtasks.go) at the values that package declared chooses.
-//
-// A worker is a session that has sent a declaration. Other sessions have no say. Declarations are kept only in memory, and
-// clients repeat them to a new leader, which learns from the log which sessions are workers. A worker that it has yet to
-// hear may rely on any value, and so may those that ended shortly before. While there is one, nothing is loosened or removed.
-type declarations struct {
-	*Leader
-	byKey     map[claimKey]*claim
-	bySession map[uint64]*claim
-	byTopic   map[string][]*claim // only those with tasks, oldest first
-	byGroup   map[uint32]*claimants
-	bytes     int
-	ledAtMs   int64 // the lease clock when this leader took over
-	nextDueMs int64 // no group is due earlier
-}
 
 // claimants are the sessions of one group. All times are on the lease clock.
 type claimants struct {
@@ -61,16 +42,16 @@ type claim struct {
 	key         claimKey
 	numSessions int
 	untilMs     int64 // without sessions, the claim counts until then
-	// settlesAtMs is one session timeout after the start of the claim's first session, or 0 before that start. Workers that
-	// start together with it have declared by then.
+	// settlesAtMs is one session timeout after the start of the claim's first session, or 0 before that start. Workers
+	// that start together with it have declared by then.
 	settlesAtMs int64
 	endedAtMs   int64 // when its latest session ended
 	// isPast says that the group has been without workers since the claim had any. It then only prevents removals.
 	isPast bool
 }
 
-// isSettled reports whether the rules of its topic may lapse beside the claim. That includes a worker that has ended before
-// it could settle, because a script may start one that always ends so soon.
+// isSettled reports whether the rules of its topic may lapse beside the claim. That includes a worker that has ended
+// before it could settle, because a script may start one that always ends so soon.
 func (c *claim) isSettled(nowMs int64) bool {
 	return c.settlesAtMs != 0 && c.settlesAtMs <= nowMs && (c.numSessions > 0 || c.endedAtMs < c.settlesAtMs)
 }
@@ -92,8 +73,8 @@ type declareRequest struct {
 	bytes     int
 }
 
-// readDeclare runs without the lock, because it may read zone files.
-func readDeclare(o *request.Request, body []byte) (err error) {
+// Read decodes and checks a DECLARE. It runs without the lock, because it may read zone files.
+func Read(o *request.Request, body []byte) (err error) {
 	r := &declareRequest{bytes: 4*len(body) + claimOverhead, schedules: map[string]*schedules.Declared{}}
 	if err := r.Decode(bytes.Clone(body)); err != nil {
 		return err
@@ -115,34 +96,28 @@ func readDeclare(o *request.Request, body []byte) (err error) {
 	return nil
 }
 
-// DeclaredGroup returns the group of a DECLARE, for the check of rights.
-func (o *Request) DeclaredGroup() string { return o.Args.(*declareRequest).Group }
+// GroupOf returns the group of a DECLARE that Read has decoded.
+func GroupOf(o *request.Request) string { return o.Args.(*declareRequest).Group }
 
-func newDeclarations(ld *Leader) declarations {
-	return declarations{
-		Leader: ld, byKey: map[claimKey]*claim{}, bySession: map[uint64]*claim{}, byTopic: map[string][]*claim{},
-		byGroup: map[uint32]*claimants{},
-	}
-}
-
-// takeOver notes the workers of the previous leader. A group with sessions may have had further ones, which have just ended.
-func (dc *declarations) takeOver() {
-	dc.ledAtMs = dc.Lease.Now()
-	for _, id := range dc.State.Sessions.Groups() {
-		if g, _ := dc.State.Sessions.GroupByID(id); g.Live > 0 {
+// TakeOver notes the workers of the previous leader. A group with sessions may have had further ones, which have just
+// ended.
+func (dc *Declarations) TakeOver(nowMs int64) {
+	dc.ledAtMs = nowMs
+	for _, id := range dc.state.Sessions.Groups() {
+		if g, _ := dc.state.Sessions.GroupByID(id); g.Live > 0 {
 			dc.noteUnknown(id, dc.ledAtMs+int64(g.Rules.SessionTimeoutMs))
 		}
 	}
-	dc.State.Sessions.EachLive(0, math.MaxInt32, func(live *heartbeat.Live) {
-		if _, isWorker := dc.State.Sessions.Worker(live.Slot); isWorker {
+	dc.state.Sessions.EachLive(0, math.MaxInt32, func(live *heartbeat.Live) {
+		if _, isWorker := dc.state.Sessions.Worker(live.Slot); isWorker {
 			dc.claimantsOf(live.Group).unheard[live.ID] = true
 		}
 	})
 }
 
-// declare serves DECLARE. A worker declares before it registers, so that its session gets the declared timeout. That
+// Declare serves DECLARE. A worker declares before it registers, so that its session gets the declared timeout. That
 // declaration counts like one of a session that has just ended. Only then is a worker refused for a value.
-func (dc *declarations) declare(o *request.Request) {
+func (dc *Declarations) Declare(o *request.Request) {
 	r := o.Args.(*declareRequest)
 	g, ok := dc.groupOf(o, r)
 	if !ok {
@@ -164,34 +139,34 @@ func (dc *declarations) declare(o *request.Request) {
 	} else if o.Refused(dc.checkLimits(o, &g, &r.rules)) || o.Refused(dc.checkFilter(c)) || o.Refused(dc.prepareTopic(o, c)) {
 		return
 	}
-	if !dc.add(c, r.Session, dc.NowMs()+int64(g.Rules.SessionTimeoutMs)) {
+	if !dc.add(c, r.Session, dc.log.NowMs()+int64(g.Rules.SessionTimeoutMs)) {
 		dc.tightenFor(o, &g, declared.Worker{Code: r.rules, Topics: []declared.Topic{r.topic}})
 		o.Reply(&protocol.DeclareAnswer{Overrides: []protocol.Override{{
 			Subject: "all but stricter rules of the group", Why: "the broker has no memory for further declarations",
 		}}})
 		return
 	}
-	dc.decideRules(o, g.ID)
+	dc.DecideRules(o, g.ID)
 	dc.decideTopic(o, g.ID, r.Topic)
-	rules := dc.rulesOf(g.ID)
+	rules := dc.RulesOf(g.ID)
 	overrides := slices.Concat(rules.Overrides(&r.rules, r.Group), dc.overridesOfTasks(c))
 	o.Reply(&protocol.DeclareAnswer{Overrides: overrides[:min(len(overrides), protocol.MaxOverrides)]})
 }
 
 // groupOf returns the group of a declaration. It creates a missing one if the request allows that.
-func (dc *declarations) groupOf(o *request.Request, r *declareRequest) (g heartbeat.Group, ok bool) {
-	if _, exists := dc.State.Sessions.GroupNamed(r.Group); !exists && r.Create && r.Session == 0 {
+func (dc *Declarations) groupOf(o *request.Request, r *declareRequest) (g heartbeat.Group, ok bool) {
+	if _, exists := dc.state.Sessions.GroupNamed(r.Group); !exists && r.Create && r.Session == 0 {
 		rules := r.RulesOfNewGroup()
 		if !o.Require(request.Right{Action: protocol.MayManage, Of: protocol.NamesOfGroups, Name: r.Group}) ||
-			o.Refused(dc.admin.createGroup(r.Group, rules, 0, 0)) {
+			o.Refused(dc.admin.CreateGroup(r.Group, rules)) {
 			return g, false
 		}
 		dc.noteChange(o, actionlog.Entry{Action: "group create", Group: r.Group, Details: rules.Flags()})
 	}
-	if g, ok = dc.Group(o, r.Group); !ok || r.Session == 0 {
+	if g, ok = dc.names.Group(o, r.Group); !ok || r.Session == 0 {
 		return g, ok
 	}
-	s, ok := dc.LiveSession(o, r.Session)
+	s, ok := dc.names.LiveSession(o, r.Session)
 	if ok && s.Group != g.ID {
 		o.Refuse(protocol.Invalid, 0, "the session does not belong to the group "+r.Group)
 		return g, false
@@ -200,20 +175,20 @@ func (dc *declarations) groupOf(o *request.Request, r *declareRequest) (g heartb
 }
 
 // noteWorker stores that the session of a claim is a worker.
-func (dc *declarations) noteWorker(c *claim) {
-	s, _ := dc.State.Sessions.Session(c.Session)
+func (dc *Declarations) noteWorker(c *claim) {
+	s, _ := dc.state.Sessions.Session(c.Session)
 	rec := codec.Worker{Session: s.ID, MaxFailures: c.rules.Stated.MaxFailures}
-	if stored, ok := dc.State.Sessions.Worker(s.Slot); dc.Journal.Format() >= codec.WorkersFormat && (!ok || stored != rec) {
-		dc.write(s.Group, node.SmallRecordBytes, func() { dc.Tx.Append(&rec) })
+	if stored, ok := dc.state.Sessions.Worker(s.Slot); dc.log.Format() >= codec.WorkersFormat && (!ok || stored != rec) {
+		dc.write(s.Group, node.SmallRecordBytes, func() { dc.log.Append(&rec) })
 	}
 	if dc.bySession[s.ID] == nil {
 		dc.claimantsOf(s.Group).unheard[s.ID] = true // until add has found memory for the claim
 	}
 }
 
-// add counts c, or an equal claim, for a session. Without a session, it counts until untilMs. add returns false if there
-// is no memory for it.
-func (dc *declarations) add(c *claim, session uint64, untilMs int64) bool {
+// add counts c, or an equal claim, for a session. Without a session, it counts until untilMs. add returns false if
+// there is no memory for it.
+func (dc *Declarations) add(c *claim, session uint64, untilMs int64) bool {
 	group := dc.claimantsOf(c.key.group)
 	if known := dc.byKey[c.key]; known != nil {
 		c = known
@@ -242,12 +217,12 @@ func (dc *declarations) add(c *claim, session uint64, untilMs int64) bool {
 	dc.bySession[session] = c
 	c.numSessions++
 	group.numDeclared++
-	dc.decideAt(group, dc.NowMs()) // the session may have been the last that was unknown, to the claims on other topics
+	dc.decideAt(group, dc.log.NowMs()) // the session may have been the last that was unknown, to the claims on other topics
 	return true
 }
 
 // withdraw lets the claim of a session count until untilMs, and reports whether it had one.
-func (dc *declarations) withdraw(session uint64, untilMs int64) bool {
+func (dc *Declarations) withdraw(session uint64, untilMs int64) bool {
 	c := dc.bySession[session]
 	if c == nil {
 		return false
@@ -256,13 +231,13 @@ func (dc *declarations) withdraw(session uint64, untilMs int64) bool {
 	delete(dc.bySession, session)
 	group.numDeclared--
 	c.numSessions--
-	c.endedAtMs, c.untilMs = dc.NowMs(), max(c.untilMs, untilMs)
+	c.endedAtMs, c.untilMs = dc.log.NowMs(), max(c.untilMs, untilMs)
 	dc.decideAt(group, c.untilMs)
 	return true
 }
 
-// sessionEnded must follow the record that ends s.
-func (dc *declarations) sessionEnded(s *heartbeat.Session, nowMs int64) {
+// SessionEnded lets the claim of s count for one more timeout. It must follow the record that ends s.
+func (dc *Declarations) SessionEnded(s *heartbeat.Session, nowMs int64) {
 	group, untilMs := dc.byGroup[s.Group], nowMs+int64(s.TimeoutMs)
 	switch {
 	case group == nil:
@@ -277,23 +252,23 @@ func (dc *declarations) sessionEnded(s *heartbeat.Session, nowMs int64) {
 		for _, c := range group.claims {
 			c.isPast = true
 		}
-		if g, _ := dc.State.Sessions.GroupByID(s.Group); g.Live == 0 {
+		if g, _ := dc.state.Sessions.GroupByID(s.Group); g.Live == 0 {
 			group.unknownUntilMs = 0
 		}
 	}
 }
 
 // noteUnknown notes that a worker whose declaration is not known counts for a group until untilMs.
-func (dc *declarations) noteUnknown(id uint32, untilMs int64) {
+func (dc *Declarations) noteUnknown(id uint32, untilMs int64) {
 	group := dc.claimantsOf(id)
 	group.unknownUntilMs, group.keepUntilMs = max(group.unknownUntilMs, untilMs), max(group.keepUntilMs, untilMs)
 	dc.decideAt(group, untilMs)
 }
 
-func (dc *declarations) claimantsOf(id uint32) *claimants {
+func (dc *Declarations) claimantsOf(id uint32) *claimants {
 	group := dc.byGroup[id]
 	if group == nil {
-		g, _ := dc.State.Sessions.GroupByID(id)
+		g, _ := dc.state.Sessions.GroupByID(id)
 		group = &claimants{keepUntilMs: dc.ledAtMs + int64(g.Rules.SessionTimeoutMs), dueMs: math.MaxInt64, unheard: map[uint64]bool{}}
 		dc.byGroup[id] = group
 		dc.decideAt(group, group.keepUntilMs)
@@ -302,13 +277,13 @@ func (dc *declarations) claimantsOf(id uint32) *claimants {
 }
 
 // hasUnknown reports whether a worker without a claim counts for a group.
-func (dc *declarations) hasUnknown(id uint32) bool {
+func (dc *Declarations) hasUnknown(id uint32) bool {
 	group := dc.byGroup[id]
-	return group != nil && (len(group.unheard) > 0 || dc.NowMs() < group.unknownUntilMs)
+	return group != nil && (len(group.unheard) > 0 || dc.log.NowMs() < group.unknownUntilMs)
 }
 
 // claimsOf returns the claims that decide the values of a group.
-func (dc *declarations) claimsOf(id uint32) iter.Seq[*claim] {
+func (dc *Declarations) claimsOf(id uint32) iter.Seq[*claim] {
 	return func(yield func(*claim) bool) {
 		if group := dc.byGroup[id]; group != nil {
 			for _, c := range group.claims {
@@ -320,19 +295,19 @@ func (dc *declarations) claimsOf(id uint32) iter.Seq[*claim] {
 	}
 }
 
-func (dc *declarations) decideAt(group *claimants, ms int64) {
+func (dc *Declarations) decideAt(group *claimants, ms int64) {
 	group.dueMs, dc.nextDueMs = min(group.dueMs, ms), min(dc.nextDueMs, ms)
 }
 
-// tick decides the groups that are due, and reports whether more of them are.
-func (dc *declarations) tick(nowMs int64) (more bool) {
+// Tick decides the groups that are due, and reports whether more of them are.
+func (dc *Declarations) Tick(nowMs int64) (more bool) {
 	if nowMs < dc.nextDueMs {
 		return false
 	}
 	dc.nextDueMs = math.MaxInt64
-	full := dc.EntriesHandled + node.EntriesPerHold
+	full := *dc.entriesHandled + node.EntriesPerHold
 	for id, group := range dc.byGroup {
-		if group.dueMs <= nowMs && dc.EntriesHandled < full {
+		if group.dueMs <= nowMs && *dc.entriesHandled < full {
 			dc.decideAll(id, group, nowMs)
 		}
 		dc.nextDueMs = min(dc.nextDueMs, group.dueMs)
@@ -341,8 +316,8 @@ func (dc *declarations) tick(nowMs int64) (more bool) {
 }
 
 // decideAll forgets the claims of a group that no longer count, and decides all that they were about.
-func (dc *declarations) decideAll(id uint32, group *claimants, nowMs int64) {
-	dc.EntriesHandled += 1 + len(group.claims)
+func (dc *Declarations) decideAll(id uint32, group *claimants, nowMs int64) {
+	*dc.entriesHandled += 1 + len(group.claims)
 	var topics []string
 	times := []int64{group.unknownUntilMs, group.keepUntilMs}
 	for _, c := range group.claims {
@@ -352,7 +327,7 @@ func (dc *declarations) decideAll(id uint32, group *claimants, nowMs int64) {
 		}
 	}
 	if slices.ContainsFunc(group.claims, func(c *claim) bool { return c.numSessions == 0 && c.isSettled(nowMs) }) {
-		dc.decideRules(nil, id) // the claim may stop counting in the tick in which it settles
+		dc.DecideRules(nil, id) // the claim may stop counting in the tick in which it settles
 	}
 	dc.forget(id, nowMs)
 	group.dueMs = math.MaxInt64
@@ -361,7 +336,7 @@ func (dc *declarations) decideAll(id uint32, group *claimants, nowMs int64) {
 			dc.decideAt(group, ms)
 		}
 	}
-	dc.decideRules(nil, id)
+	dc.DecideRules(nil, id)
 	for _, topic := range slices.Compact(slices.Sorted(slices.Values(topics))) {
 		dc.decideTopic(nil, id, topic)
 	}
@@ -371,7 +346,7 @@ func (dc *declarations) decideAll(id uint32, group *claimants, nowMs int64) {
 }
 
 // forget removes the claims of a group that no longer count at nowMs.
-func (dc *declarations) forget(id uint32, nowMs int64) {
+func (dc *Declarations) forget(id uint32, nowMs int64) {
 	isOver := func(c *claim) bool { return c.key.group == id && c.numSessions == 0 && c.untilMs <= nowMs }
 	group, topics := dc.byGroup[id], map[string]bool{}
 	for _, c := range group.claims {
@@ -390,8 +365,8 @@ func (dc *declarations) forget(id uint32, nowMs int64) {
 	}
 }
 
-// groupDeleted forgets a group, which has no sessions.
-func (dc *declarations) groupDeleted(id uint32) {
+// GroupDeleted forgets a group, which has no sessions.
+func (dc *Declarations) GroupDeleted(id uint32) {
 	if dc.byGroup[id] != nil {
 		dc.forget(id, math.MaxInt64)
 		delete(dc.byGroup, id)
@@ -400,22 +375,30 @@ func (dc *declarations) groupDeleted(id uint32) {
 
 // write appends a decision about a group's claims. If there is no room, the group is decided again later. A worker must
 // start even then, because its acks can free the disk.
-func (dc *declarations) write(id uint32, bytes int, write func()) bool {
-	need := node.NewState(bytes)
-	need.Extra = true
-	ok := dc.TryWrite(need, func(*journal.Tx) { write() })
+func (dc *Declarations) write(id uint32, bytes int, write func()) bool {
+	ok := dc.log.TryWrite(bytes, write)
 	if !ok {
-		dc.decideAt(dc.claimantsOf(id), dc.NowMs()+redecideAfterMs)
+		dc.decideAt(dc.claimantsOf(id), dc.log.NowMs()+redecideAfterMs)
 	}
 	return ok
 }
 
-// noteChange records a change that follows from declarations in the action log. o is the request that has led to it, or nil.
-func (dc *declarations) noteChange(o *request.Request, change actionlog.Entry) {
+// noteChange records a change that follows from declarations in the action log. o is the request that has led to it, or
+// nil.
+func (dc *Declarations) noteChange(o *request.Request, change actionlog.Entry) {
 	x := &actionlog.Entry{Action: change.Action, Client: "the broker"}
 	if o != nil {
 		x = o.Client.NewAction(change.Action)
 	}
 	x.Group, x.Topic, x.Details = change.Group, change.Topic, strings.TrimSpace(change.Details+" (declared by workers)")
-	dc.noteLater(x)
+	dc.log.NoteAction(x)
+}
+
+// TagsOf returns the topic and the tags that a session has declared. The caller must not modify the tags.
+func (dc *Declarations) TagsOf(session uint64) (topic string, tags []string, ok bool) {
+	c := dc.bySession[session]
+	if c == nil {
+		return "", nil, false
+	}
+	return c.Topic, c.Tags, true
 }
