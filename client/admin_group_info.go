@@ -124,7 +124,7 @@ func (c *Client) showGroup(ctx context.Context, name string) (*protocol.ShowGrou
 // Backlog and FindJob leave those groups out. Topics without hidden groups have no entry.
 func (c *Client) hiddenGroups(ctx context.Context) (map[string]int, error) {
 	var a protocol.ListHiddenAnswer
-	if c.link.login.knowsUser() { // nothing is hidden on a broker without users
+	if c.link.connector.login.knowsUser() { // nothing is hidden on a broker without users
 		if err := c.admin(ctx, protocol.OpListHidden, nil, nil, &a); err != nil {
 			return nil, err
 		}

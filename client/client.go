@@ -17,6 +17,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/leasemq/leasemq/client/internal/locator"
 	"github.com/leasemq/leasemq/internal/config/certificate"
 	"github.com/leasemq/leasemq/internal/system/logline"
 	"github.com/leasemq/leasemq/protocol"
@@ -164,7 +165,7 @@ func Dial(ctx context.Context, addr string, o Options) (*Client, error) {
 	return newClient(ctx, addr, net.DefaultResolver.LookupIPAddr, o)
 }
 
-func newClient(ctx context.Context, addr string, lookupHost lookupFunc, o Options) (*Client, error) {
+func newClient(ctx context.Context, addr string, lookupHost locator.LookupFunc, o Options) (*Client, error) {
 	addrs, login, err := splitAddress(addr)
 	if err != nil {
 		return nil, err
@@ -174,7 +175,8 @@ func newClient(ctx context.Context, addr string, lookupHost lookupFunc, o Option
 	}
 	c := &Client{sessions: make(map[uint64]*Session), timings: make(map[timing]int)}
 	c.heart.client = c
-	if _, err := newLink(ctx, addrs, lookupHost, o.withDefaults(), c); err != nil {
+	c.link = newLink(addrs, lookupHost, o.withDefaults(), c)
+	if err := (&supervisor{link: c.link, connector: c.link.connector, sessions: c}).start(ctx); err != nil {
 		return nil, err
 	}
 	return c, nil
@@ -216,12 +218,12 @@ func (c *Client) Close() error {
 	answered, giveUpAt := c.link.asyncSends.finish()
 	c.leave(ctx, sessions)
 	close(left)
-	c.link.awaitSends(ctx, answered, giveUpAt)
+	awaitSends(ctx, answered, giveUpAt, c.link.log)
 	c.link.close()
 	if answered != nil {
 		<-answered // all sends have failed by now, but the timer that has failed one may have yet to count it
 	}
-	c.link.logDropped()
+	c.link.asyncSends.logDropped(c.link.log)
 	c.link.lines.Rest(logFlushTimeout)
 	c.heart.stop()
 	return c.link.asyncSends.droppedError()
@@ -271,6 +273,43 @@ func (c *Client) live() []*Session {
 
 // isDraining reports whether the broker has announced a graceful shutdown on the current connection.
 func (c *Client) isDraining() bool { return c.link.draining.Load() }
+
+// handlePush passes a push on to the sessions. It ignores unknown opcodes of a newer broker.
+func (c *Client) handlePush(op protocol.Opcode, body []byte, sentAfter time.Time) {
+	switch op {
+	case protocol.OpSessionEnded:
+		pushed(body, c.sessionEnded)
+	case protocol.OpCancelled:
+		pushed(body, c.messageCancelled)
+	case protocol.OpLeaseChanged:
+		pushed(body, c.leaseChanged)
+	case protocol.OpJobWaited:
+		pushed(body, c.jobWaited)
+	case protocol.OpFilterDiffers:
+		pushed(body, c.filterDiffers)
+	case protocol.OpStartOutcome:
+		pushed(body, c.startOutcome)
+	case protocol.OpQueuesChanged:
+		pushed(body, c.queuesChanged)
+	case protocol.OpGroupByKey:
+		pushed(body, c.groupByKey)
+	case protocol.OpPrefetchRevoked:
+		pushed(body, c.prefetchRevoked)
+	case protocol.OpDrain:
+		c.noteOutage(signGoodbye, sentAfter, 0)
+	}
+}
+
+// pushed decodes a push and passes it to the function to. It ignores a malformed push.
+func pushed[M any, B interface {
+	*M
+	protocol.Body
+}](body []byte, to func(M)) {
+	var m M
+	if B(&m).Decode(body) == nil {
+		to(m)
+	}
+}
 
 // sessionEnded handles the push SESSION_ENDED.
 func (c *Client) sessionEnded(p protocol.SessionEnded) {
@@ -354,8 +393,7 @@ func (c *Client) updateTimeouts() {
 			grace = t.grace
 		}
 	}
-	c.link.minSessionTimeout.Store(int64(sessionTimeout))
-	c.link.grace.Store(int64(grace))
+	c.link.connector.schedule.setSessions(sessionTimeout, grace)
 	c.link.will.setWanted(wantsWill)
 	if time.Duration(c.link.stallTimeout.Load()) != stallTimeout {
 		c.link.setStallTimeout(stallTimeout)

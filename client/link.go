@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leasemq/leasemq/client/internal/locator"
 	"github.com/leasemq/leasemq/internal/system/logline"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -19,7 +20,7 @@ import (
 // A submitted call is queued, and blocks only its own caller. The connection's writer (link_conn.go) sends queued calls
 // within the credit that HELLO granted (link_credit.go), and combines the calls of several callers in one write.
 // The reader matches answers by request id, in any order. When the connection is lost, the link's supervisor
-// reconnects in the background (link_reconnect.go), and unanswered calls are retried or failed (link_retry.go).
+// reconnects in the background (link_supervisor.go), and unanswered calls are retried or failed (link_retry.go).
 //
 // A call whose context ends returns at once, but counts against the credit until its answer arrives. The effects of
 // such a late answer are undone: popped messages are released, and a new session is unregistered. An abandoned WAIT is
@@ -45,62 +46,34 @@ import (
 //
 // mu guards the fields below it and the states of calls. Code that holds it never blocks and runs no callback.
 type link struct {
-	addr  string // addrs, separated by commas
-	addrs []string
-	opts  Options
-	// The reader calls these handlers for pushes. They must not block.
-	onSessionEnded    func(protocol.SessionEnded)
-	onCancelled       func(protocol.Cancelled)
-	onLeaseChanged    func(protocol.LeaseChanged)
-	onJobWaited       func(protocol.JobWaited)
-	onStartOutcome    func(protocol.StartOutcome)
-	onFilterDiffers   func(protocol.FilterDiffers)
-	onGroupByKey      func(protocol.GroupByKey)
-	onPrefetchRevoked func(protocol.PrefetchRevoked)
-	onQueuesChanged   func(protocol.QueuesChanged)
-	onRestart         func(epoch uint32) // called after reconnecting to a broker with a new epoch; must not block
+	addr      string // the addresses, separated by commas
+	opts      Options
+	connector *connector
+	will      will
 
-	onOutage         func(sign outageSign, at time.Time, downtime time.Duration) // must not block; see session_outage.go
-	onConnectionLost func(at time.Time, willSpares bool)                         // must not block; see session_outage.go
-	onConnected      func()                                                      // before the first call on a connection; must not block
+	// onPush gets each push, and a time before the broker sent it. It runs on the reader, and must not block.
+	onPush      func(op protocol.Opcode, body []byte, sentAfter time.Time)
+	onConnected func() // before the first call on a connection; must not block
 
 	lookups, jobLookups chan struct{} // semaphores for the lookups in flight; see doInTurn
 
 	asyncSends asyncSends
 
-	login  authenticator
 	logins sync.WaitGroup // logins on established connections; see link_login.go
 
 	log   *slog.Logger // never blocks; close flushes it
 	lines *logline.Handler
 
-	// Only the supervisor uses these fields.
-	epoch       uint32        // the broker's epoch on the latest connection
-	downAt      time.Time     // when the broker was last known to be down; zero if it is not known to be down
-	lostAt      time.Time     // when the latest connection was lost
-	connectTime time.Duration // how long the latest connection took to establish
-
-	home     home // see link_identity.go
-	resolver resolver
-	redialer redialer
-	will     will
-
-	id          uint64 // see link_failover.go
-	connections uint64 // the number of the newest connection
-
-	ctx               context.Context // cancelled by close
-	cancel            context.CancelFunc
-	stopped           chan struct{} // closed when the supervisor has exited
-	limits            atomic.Pointer[limits]
-	grace             atomic.Int64 // the shortest close grace of a live session, in ns; 0 if none has one
-	stallTimeout      atomic.Int64 // in ns; see setStallTimeout
-	minSessionTimeout atomic.Int64 // the shortest timeout of a live session, in ns; 0 if there is no session
-	draining          atomic.Bool  // the broker has announced its shutdown on this connection
-	hasStandby        atomic.Bool  // the broker may have a standby, which can be promoted while the broker is down
-	cluster           atomic.Bool  // the link has used a broker with FeatureCluster; it is never reset
-	loggedIn          atomic.Bool  // loggingIn is set, and the login has succeeded
-	awake             awake
-	calls             sync.Pool // of *call; one per link, because their channels must not leave a synctest bubble
+	ctx          context.Context // cancelled by close
+	cancel       context.CancelFunc
+	stopped      chan struct{} // closed when the supervisor has exited
+	limits       atomic.Pointer[limits]
+	stallTimeout atomic.Int64 // in ns; see setStallTimeout
+	draining     atomic.Bool  // the broker has announced its shutdown on this connection
+	hasStandby   atomic.Bool  // the broker may have a standby, which can be promoted while the broker is down
+	loggedIn     atomic.Bool  // loggingIn is set, and the login has succeeded
+	awake        awake
+	calls        sync.Pool // of *call; one per link, because their channels must not leave a synctest bubble
 
 	mu                sync.Mutex
 	conn              *conn     // nil while there is no connection
@@ -130,41 +103,20 @@ type link struct {
 	reducedCredit  int  // a lower credit for ordinary calls after throttling; 0 if there is none
 }
 
-// newLink connects to one of addrs, and sets owner.link. It passes the pushes and events that concern sessions to owner.
-func newLink(ctx context.Context, addrs []string, lookupHost lookupFunc, opts Options, owner *Client) (*link, error) {
+// newLink returns a link without a connection, which a supervisor must start. It passes pushes to owner.
+func newLink(addrs []string, lookupHost locator.LookupFunc, opts Options, owner *Client) *link {
 	l := &link{
-		addr: strings.Join(addrs, ","), addrs: addrs,
-		opts: opts, stopped: make(chan struct{}), pending: make(map[uint64]*call),
-		onPrefetchRevoked: owner.prefetchRevoked, onJobWaited: owner.jobWaited, onStartOutcome: owner.startOutcome,
-		onSessionEnded: owner.sessionEnded, onCancelled: owner.messageCancelled, onLeaseChanged: owner.leaseChanged, onFilterDiffers: owner.filterDiffers, onGroupByKey: owner.groupByKey, onQueuesChanged: owner.queuesChanged, onRestart: owner.brokerRestarted, onOutage: owner.noteOutage,
-		onConnectionLost: owner.connectionLost, onConnected: owner.greeted,
+		addr: strings.Join(addrs, ","), opts: opts, onPush: owner.handlePush, onConnected: owner.greeted,
+		stopped: make(chan struct{}), pending: make(map[uint64]*call),
 		lookups: make(chan struct{}, protocol.MaxLookups), jobLookups: make(chan struct{}, protocol.MaxJobLookups),
 	}
-	l.id = newClientID()
 	l.will.init(l, owner.willChanged)
-	l.login.login = opts.Login
-	l.login.certificate = opts.TLS != nil && (len(opts.TLS.Certificates) > 0 || opts.TLS.GetClientCertificate != nil)
 	l.log, l.lines = withoutWaiting(opts.Logger)
-	l.home.log = l.log
 	l.calls.New = func() any { return &call{done: make(chan struct{}, 1)} }
 	l.stallTimeout.Store(int64(opts.StallTimeout))
 	l.ctx, l.cancel = context.WithCancel(context.Background())
-	l.resolver = resolver{addrs: addrs, lookup: lookupHost, ctx: l.ctx}
-	if opts.ConnectInBackground {
-		owner.link = l
-		return l, l.startOffline(ctx)
-	}
-	c, err := l.firstConn(ctx)
-	if err != nil {
-		l.cancel()
-		return nil, err
-	}
-	l.connectTime = time.Since(c.born)
-	l.epoch = c.epoch
-	l.attach(c)
-	owner.link = l // the first push can arrive before newLink returns
-	go l.supervise(c)
-	return l, nil
+	l.connector = newConnector(l.ctx, addrs, lookupHost, opts, l.log)
+	return l
 }
 
 // newCall returns a call whose frame has a header and an initial capacity of room bytes. The caller appends the body.
@@ -489,7 +441,7 @@ func (l *link) setStallTimeout(d time.Duration) {
 // watchEvery returns the interval between two checks of a connection's watchdog.
 func (l *link) watchEvery() time.Duration {
 	timeout := time.Duration(l.stallTimeout.Load())
-	if l.cluster.Load() {
+	if l.connector.locator.HasUsedCluster() {
 		timeout = min(timeout, probeAfter)
 	}
 	return timeout / 8
@@ -524,7 +476,7 @@ func (l *link) close() {
 	}
 	<-l.stopped
 	l.logins.Wait()
-	l.resolver.running.Wait()
+	l.connector.locator.Wait()
 }
 
 // roundTrip sends request and decodes the result into answer. Either may be nil if it has no body. After an error,

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leasemq/leasemq/client/internal/locator"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -31,22 +32,17 @@ const (
 // conn is one connection to a broker, after HELLO. The supervisor's goroutine reads from it, and a second goroutine
 // writes. A lone caller may borrow both roles (link_lone.go).
 type conn struct {
-	link         *link
-	endpoint     endpoint
-	addr         string // the endpoint, for messages
-	site         uint32 // protocol.HelloAnswer.Site
-	identity     string // of the broker's cluster; empty if the broker states none
+	link         *link // nil until the connection is attached
+	endpoint     locator.Endpoint
+	broker       locator.Broker
+	number       uint64 // among the client's connections; see connector.supersede
 	net          net.Conn
 	socket       net.Conn // the connection below TLS; the same as net without TLS
 	limits       limits
-	hasUsers     bool   // the broker requires a login
-	direct       bool   // the broker leads a cluster, and does not report the connection as relayed
-	relayed      bool   // the broker reports that a follower relays the connection
-	epoch        uint32 // the broker's epoch
+	hasUsers     bool // the broker requires a login
 	born         time.Time
-	openTime     time.Duration // how long openAt took
-	lastActivity atomic.Int64  // the peer's latest sign of life, in ns after born
-	handling     atomic.Bool   // the reader has read bytes, and does not wait for more yet
+	lastActivity atomic.Int64 // the peer's latest sign of life, in ns after born
+	handling     atomic.Bool  // the reader has read bytes, and does not wait for more yet
 
 	watchdog *time.Timer
 	probed   atomic.Int64    // when the latest probe was submitted, in ns after born
@@ -76,6 +72,20 @@ type conn struct {
 	left     net.Buffers // the part of vector that is not yet written
 	open     int         // the number of unanswered requests after the latest take
 	writeErr error
+}
+
+// newConn returns a connection that has yet to exchange HELLO.
+func newConn(nc, socket net.Conn, e locator.Endpoint) *conn {
+	c := &conn{
+		endpoint: e, net: nc, socket: socket, born: time.Now(),
+		wake: make(chan struct{}, 1), dead: make(chan struct{}),
+		small: make([]byte, 0, writeBufferBytes),
+	}
+	c.initLoan()
+	c.in = bufio.NewReaderSize(reads{c}, readBufferBytes)
+	c.watchdog = time.AfterFunc(time.Hour, c.checkAlive)
+	c.watchdog.Stop()
+	return c
 }
 
 // run starts the writer and reads until the connection ends. It returns the cause after the writer has exited.
@@ -127,7 +137,7 @@ func (c *conn) checkPeer() (err error) {
 	silent := time.Since(c.born) - time.Duration(lastActivity)
 	if timeout := time.Duration(c.link.stallTimeout.Load()); silent >= timeout && c.link.stalled(time.Now().Add(-timeout)) {
 		err = fmt.Errorf("leasemq: the broker has sent nothing for %v", silent.Round(time.Millisecond))
-	} else if c.link.cluster.Load() {
+	} else if c.link.connector.locator.HasUsedCluster() {
 		err = c.probe(silent)
 	}
 	if err != nil && (hasUnreadBytes(c.socket) || c.lastActivity.Load() != lastActivity) {
@@ -150,7 +160,11 @@ func (c *conn) fail(err error) {
 	})
 }
 
-func (c *conn) close() { c.fail(ErrClosed) }
+// Close implements locator.Conn.
+func (c *conn) Close() { c.fail(ErrClosed) }
+
+// Broker implements locator.Conn.
+func (c *conn) Broker() locator.Broker { return c.broker }
 
 func (c *conn) wakeWriter() {
 	select {
@@ -290,42 +304,12 @@ func (c *conn) storeAnswer(x *call, h protocol.Header, body []byte) {
 	}
 }
 
-// push handles a frame that the broker sent without a request. It ignores unknown opcodes of a newer broker.
+// push handles a frame that the broker sent without a request.
 func (c *conn) push(h protocol.Header, body []byte) {
-	switch h.Opcode {
-	case protocol.OpSessionEnded:
-		pushed(body, c.link.onSessionEnded)
-	case protocol.OpCancelled:
-		pushed(body, c.link.onCancelled)
-	case protocol.OpLeaseChanged:
-		pushed(body, c.link.onLeaseChanged)
-	case protocol.OpJobWaited:
-		pushed(body, c.link.onJobWaited)
-	case protocol.OpFilterDiffers:
-		pushed(body, c.link.onFilterDiffers)
-	case protocol.OpStartOutcome:
-		pushed(body, c.link.onStartOutcome)
-	case protocol.OpQueuesChanged:
-		pushed(body, c.link.onQueuesChanged)
-	case protocol.OpGroupByKey:
-		pushed(body, c.link.onGroupByKey)
-	case protocol.OpPrefetchRevoked:
-		pushed(body, c.link.onPrefetchRevoked)
-	case protocol.OpDrain:
+	if h.Opcode == protocol.OpDrain {
 		c.link.draining.Store(true)
-		c.link.onOutage(signGoodbye, c.readSince(), 0)
 	}
-}
-
-// pushed decodes a push and passes it to the function to. It ignores a malformed push.
-func pushed[M any, B interface {
-	*M
-	protocol.Body
-}](body []byte, to func(M)) {
-	var m M
-	if B(&m).Decode(body) == nil {
-		to(m)
-	}
+	c.link.onPush(h.Opcode, body, c.readSince())
 }
 
 // write is the writer goroutine. It sends queued calls until the connection ends.

@@ -75,7 +75,7 @@ func (l *link) reportLoginRefused(err error, again time.Duration) {
 	}
 }
 
-// authenticator logs in the connections of a link.
+// authenticator logs in the connections of a client.
 type authenticator struct {
 	login       Login
 	certificate bool // there is a TLS client certificate, which names the user if login is nil
@@ -206,44 +206,6 @@ func checkIterations(text string) error {
 	return nil
 }
 
-// connect returns a connection that is ready for calls. It has exchanged HELLO, and logged in if the broker has users.
-func (l *link) connect(ctx context.Context) (*conn, error) {
-	c, err := l.openAndLogIn(ctx)
-	if err == nil && l.opts.shardList != nil {
-		err = l.opts.shardList.read(ctx, c)
-	}
-	if err != nil {
-		return nil, err
-	}
-	return c, nil
-}
-
-func (l *link) openAndLogIn(ctx context.Context) (*conn, error) {
-	c, err := l.open(ctx)
-	if err == nil {
-		err = c.supersede(ctx)
-	}
-	if err != nil {
-		return nil, err
-	}
-	if !c.hasUsers {
-		return c, nil
-	}
-	// Use the full ConnectTimeout, because the broker has already answered, and it takes a second to refuse a login.
-	ctx, cancel := context.WithTimeout(ctx, l.opts.ConnectTimeout)
-	defer cancel()
-	release := context.AfterFunc(ctx, func() { c.net.SetDeadline(time.Unix(1, 0)) })
-	err = l.login.run(ctx, c.loginStep)
-	if !release() && err == nil {
-		err = ctx.Err()
-	}
-	if err != nil {
-		c.net.Close()
-		return nil, fmt.Errorf("leasemq: broker at %s: %w", c.addr, err)
-	}
-	return c, nil
-}
-
 // loginStep implements the type loginStep on a new connection that carries no calls yet.
 func (c *conn) loginStep(_ context.Context, request *protocol.LoginRequest) (string, bool, error) {
 	body, err := c.roundTrip(protocol.OpLogin, request)
@@ -270,7 +232,7 @@ func scramMessage(text string) *protocol.LoginRequest {
 
 // deferForLogin defers x and returns true if x was refused with LOGIN_REQUIRED. It starts a login if none is running.
 func (l *link) deferForLogin(from *conn, x *call) bool {
-	if x.status != protocol.LoginRequired || x.err == nil || !l.login.knowsUser() || x.op() == protocol.OpLogin {
+	if x.status != protocol.LoginRequired || x.err == nil || !l.connector.login.knowsUser() || x.op() == protocol.OpLogin {
 		return false
 	}
 	l.mu.Lock()
@@ -350,7 +312,7 @@ func (l *link) endRefused(c *conn) {
 func (l *link) logInOver(c *conn) error {
 	ctx, cancel := context.WithTimeout(l.ctx, l.opts.ConnectTimeout)
 	defer cancel()
-	return l.login.run(ctx, func(ctx context.Context, request *protocol.LoginRequest) (string, bool, error) {
+	return l.connector.login.run(ctx, func(ctx context.Context, request *protocol.LoginRequest) (string, bool, error) {
 		select {
 		case <-c.dead:
 			return "", false, c.err
@@ -362,7 +324,7 @@ func (l *link) logInOver(c *conn) error {
 	})
 }
 
-// noteDown records why c cannot carry calls, for the errors of calls that time out.
+// noteDown records why c cannot carry calls, for the errors of calls that time out. c is nil between two connections.
 func (l *link) noteDown(c *conn, why error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

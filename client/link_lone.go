@@ -140,7 +140,7 @@ func (c *conn) borrow(x *call) bool {
 	}
 	select {
 	case <-c.loan.free:
-		if c.link.minSessionTimeout.Load() == 0 {
+		if !c.link.connector.schedule.hasSessions() {
 			c.loan.expiry.Reset(lendForCall)
 		}
 		c.loan.uses.Add(1)

@@ -274,7 +274,7 @@ func TestLoanSurvivesASlowAnswerUnlessThereIsASession(t *testing.T) {
 		bubble(t, func(t *testing.T, b *fakeBroker) {
 			cl, p, broker, borrowed := lent(t, b)
 			if c.session {
-				cl.link.minSessionTimeout.Store(int64(time.Minute))
+				cl.link.connector.schedule.setSessions(time.Minute, 0)
 			}
 			wait := sending(p, t.Context(), &Message{Topic: "t"})
 			request := broker.expect(protocol.OpSend, nil)

@@ -43,6 +43,6 @@ func (l *link) ping(ctx context.Context) error {
 // newProbe returns a HELLO that is sent ahead of all other calls.
 func (l *link) newProbe() *call {
 	x := l.newCall(protocol.OpHello, 0, 1<<minFrameClass)
-	x.frame.b, x.first = l.helloRequest().Append(x.frame.b), true
+	x.frame.b, x.first = l.connector.helloRequest().Append(x.frame.b), true
 	return x
 }

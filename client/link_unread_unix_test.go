@@ -56,8 +56,14 @@ func withStarvedReader(t *testing.T, test func(*testing.T, starvedReader)) {
 			defer c.Close()
 			r := starvedReader{conn: c.link.conn, outageAt: make(chan time.Time, 1)}
 			handlingPush, pushHandled := make(chan struct{}), make(chan struct{})
-			c.link.onQueuesChanged = func(protocol.QueuesChanged) { close(handlingPush); <-pushHandled }
-			c.link.onOutage = func(_ outageSign, at time.Time, _ time.Duration) { r.outageAt <- at }
+			c.link.onPush = func(op protocol.Opcode, _ []byte, sentAfter time.Time) {
+				if op == protocol.OpDrain {
+					r.outageAt <- sentAfter
+					return
+				}
+				close(handlingPush)
+				<-pushHandled
+			}
 			read, handle := sync.OnceFunc(func() { close(socket.resume) }), sync.OnceFunc(func() { close(pushHandled) })
 			defer handle()
 			defer read()

@@ -60,7 +60,7 @@ func (w *will) obstacle() string {
 	switch {
 	case !cork.Supported():
 		return "a will needs Linux 4.7 or later"
-	case w.link.resolver.lookup == nil:
+	case w.link.connector.hasOwnDialer:
 		return "the client has its own Options.Dialer, which may not expect a second connection"
 	case !w.link.limits.Load().wills:
 		return "the broker is near its limit on connections"
@@ -71,7 +71,7 @@ func (w *will) obstacle() string {
 // isImpossibleBehindProxy reports whether the client can never have a will, and its connection leads through a proxy. No
 // close grace replaces the will then, because each restart of the proxy would cost the handlers their jobs.
 func (w *will) isImpossibleBehindProxy() bool {
-	return (!cork.Supported() || w.link.resolver.lookup == nil) && w.link.route().behindProxy
+	return (!cork.Supported() || w.link.connector.hasOwnDialer) && w.link.route().behindProxy
 }
 
 // isReliedOn reports whether the will replaces the close grace. It stays true while the link reconnects.
@@ -133,7 +133,7 @@ func (w *will) start(main *conn) (stop func() (spared bool)) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	if w.isUsable() {
-		request := protocol.OpenWillRequest{ClientID: w.link.id, Connection: w.link.connections}
+		request := protocol.OpenWillRequest{ClientID: w.link.connector.id, Connection: main.number}
 		running.Go(func() { w.run(ctx, main, request) })
 	} else if w.hasWorked.Load() { // a repeated heartbeat may describe the will of the previous connection
 		w.onChange()
@@ -266,7 +266,7 @@ func (w *will) open(ctx context.Context, main *conn, request protocol.OpenWillRe
 	l := w.link
 	ctx, cancel := context.WithTimeout(ctx, l.opts.ConnectTimeout)
 	defer cancel()
-	nc, err := l.redialer.dial(ctx, dialTCP, main.socket.RemoteAddr().String())
+	nc, err := l.connector.locator.DialRepeatedly(ctx, dialTCP, main.socket.RemoteAddr().String())
 	if err != nil {
 		return nil, err
 	}
@@ -276,7 +276,7 @@ func (w *will) open(ctx context.Context, main *conn, request protocol.OpenWillRe
 			c.discard()
 		}
 	}()
-	if c.conn, err = l.openOver(ctx, c.socket, main.endpoint, main.identity); err != nil {
+	if c.conn, err = l.connector.greetAgain(ctx, c.socket, main); err != nil {
 		return nil, err
 	}
 	defer context.AfterFunc(ctx, func() { nc.SetDeadline(time.Unix(1, 0)) })()

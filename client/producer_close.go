@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 	"sync"
@@ -143,7 +144,7 @@ func (s *asyncSends) droppedSoFar() sendFailures {
 }
 
 // awaitSends waits for the result of asyncSends.finish. It logs the wait once quiet has ended.
-func (l *link) awaitSends(quiet context.Context, answered <-chan struct{}, giveUpAt time.Time) {
+func awaitSends(quiet context.Context, answered <-chan struct{}, giveUpAt time.Time, log *slog.Logger) {
 	if answered == nil {
 		return
 	}
@@ -156,7 +157,7 @@ func (l *link) awaitSends(quiet context.Context, answered <-chan struct{}, giveU
 	if left <= 0 {
 		return
 	}
-	l.log.Warn("Close waits for the broker to confirm messages of SendAsync", "at_most", left.Round(time.Second))
+	log.Warn("Close waits for the broker to confirm messages of SendAsync", "at_most", left.Round(time.Second))
 	select {
 	case <-answered:
 	case <-time.After(left):
@@ -164,9 +165,9 @@ func (l *link) awaitSends(quiet context.Context, answered <-chan struct{}, giveU
 }
 
 // logDropped logs the failures that Close must report, once.
-func (l *link) logDropped() {
-	if dropped := l.asyncSends.droppedSoFar(); dropped.count > 0 && !l.asyncSends.logged.Swap(true) {
-		l.log.Error("the client is closed, and has dropped messages of SendAsync without a confirmation",
+func (s *asyncSends) logDropped(log *slog.Logger) {
+	if dropped := s.droppedSoFar(); dropped.count > 0 && !s.logged.Swap(true) {
+		log.Error("the client is closed, and has dropped messages of SendAsync without a confirmation",
 			"messages", dropped.count, "possibly_stored", dropped.unknown, "error", dropped.first)
 	}
 }

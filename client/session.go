@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq"
+	"github.com/leasemq/leasemq/client/internal/locator"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -144,7 +145,7 @@ func (c *Client) Register(ctx context.Context, group string, o RegisterOptions) 
 	request := protocol.RegisterRequest{Group: group, ConsumerID: o.ConsumerID, ClientInfo: o.ClientInfo, Provisional: o.provisional}
 	if o.After != nil {
 		request.Previous, request.ConsumerID = o.After.id, o.After.consumerID
-		if !sameCluster(o.After.identity, c.link.limits.Load().identity) {
+		if !locator.SameCluster(o.After.identity, c.link.limits.Load().identity) {
 			request.Previous = 0 // this cluster would take the consumer's own earlier session for a successor
 		}
 	}
@@ -201,7 +202,7 @@ func (c *Client) Register(ctx context.Context, group string, o RegisterOptions) 
 	if o.will && s.grace == 0 && !c.link.will.isImpossibleBehindProxy() {
 		s.wantsWill, s.grace = true, willGrace
 	}
-	if s.grace > 0 && c.link.cluster.Load() {
+	if s.grace > 0 && c.link.connector.locator.HasUsedCluster() {
 		s.grace = max(s.grace, clusterCloseGrace)
 	}
 	if now := time.Now(); s.grace == 0 || s.wantsWill { // otherwise send a heartbeat at once, to declare the grace period

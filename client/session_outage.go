@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/leasemq/leasemq/client/internal/locator"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -44,7 +45,7 @@ const (
 // signOf classifies the error that has ended a connection, or an attempt to connect.
 func signOf(err error) outageSign {
 	switch {
-	case connectionRefused(err):
+	case locator.IsConnectionRefused(err):
 		return signRefused
 	case goingDown(err):
 		return signGoodbye
@@ -60,7 +61,7 @@ type route struct {
 
 func (l *link) route() route {
 	replaceable := l.hasStandby.Load() && !l.draining.Load()
-	return route{l.failsOver() || replaceable, l.opts.BehindProxy || l.limits.Load().proxied}
+	return route{l.connector.locator.FailsOver() || replaceable, l.opts.BehindProxy || l.limits.Load().proxied}
 }
 
 // provesDown reports whether a session with the given rule may conclude from a sign that no broker can deliver its jobs
@@ -73,36 +74,6 @@ func provesDown(sign outageSign, via route, rule OutageRule) bool {
 		return sign == signGoodbye && rule == ContinueInOutage
 	}
 	return true
-}
-
-// The link's supervisor detects an outage between two connections, and informs the sessions through link.onOutage. It
-// passes the sign, a time at which the sign was true, and the downtime since its previous call.
-//
-// That time always precedes the evidence for the outage. The current time would be wrong, because this process may have
-// been suspended after the evidence arrived, and the broker may be up again.
-
-// noteFailedAttempt informs the sessions of the error of a connection attempt that started at began. Only the
-// supervisor calls it.
-func (l *link) noteFailedAttempt(began time.Time, err error) {
-	switch sign := signOf(err); sign {
-	case signRefused:
-		if l.downAt.IsZero() && l.minSessionTimeout.Load() > 0 && provesDown(sign, l.route(), ContinueWhileDown) {
-			l.log.Warn("the broker is down: sessions and leases are frozen until it is back", "broker", l.addr)
-		}
-		// The time between consecutive refusals counts as downtime. A longer gap does not count: this process was
-		// suspended, and the broker may have run meanwhile.
-		downtime := began.Sub(l.downAt)
-		if l.downAt.IsZero() || downtime > l.maxReconnectWait()+time.Second {
-			l.downAt, downtime = time.Now(), 0
-		} else if downtime = max(downtime, 0); downtime > 0 {
-			l.downAt = began
-		}
-		l.onOutage(sign, began, downtime)
-	case signGoodbye:
-		l.onOutage(sign, began, 0) // its lease clock may still be running
-	default:
-		l.downAt = time.Time{}
-	}
 }
 
 // goingDown reports whether err says that the broker is shutting down or has failed.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client/internal/answers"
+	"github.com/leasemq/leasemq/client/internal/locator"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -53,7 +54,8 @@ func DialShards(ctx context.Context, list string, o Options) (*Shards, error) {
 	}
 	dialing.Wait()
 	failed := slices.Index(s.clients, nil)
-	if failed < 0 && !slices.ContainsFunc(failures, func(err error) bool { return !connectionRefused(err) }) {
+	mayListen := func(err error) bool { return !locator.IsConnectionRefused(err) }
+	if failed < 0 && !slices.ContainsFunc(failures, mayListen) {
 		failed = 0
 	}
 	if failed >= 0 {

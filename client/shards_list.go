@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -24,8 +25,8 @@ type shardList struct {
 }
 
 // read asks for the list on a connection that carries no calls yet. After an error the connection is closed.
-func (s *shardList) read(ctx context.Context, c *conn) error {
-	ctx, cancel := context.WithTimeout(ctx, c.link.connectTimeout())
+func (s *shardList) read(ctx context.Context, c *conn, timeout time.Duration, log *slog.Logger) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	release := context.AfterFunc(ctx, func() { c.net.SetDeadline(time.Unix(1, 0)) })
 	answer := new(protocol.ShowShardsAnswer)
@@ -40,16 +41,16 @@ func (s *shardList) read(ctx context.Context, c *conn) error {
 	}
 	if err != nil {
 		c.net.Close()
-		return fmt.Errorf("leasemq: broker at %s: %w", c.addr, err)
+		return fmt.Errorf("leasemq: broker at %s: %w", c.endpoint, err)
 	}
-	s.note(c.link, answer)
+	s.note(log, answer)
 	return nil
 }
 
-func (s *shardList) note(l *link, answer *protocol.ShowShardsAnswer) {
+func (s *shardList) note(log *slog.Logger, answer *protocol.ShowShardsAnswer) {
 	s.stored.Store(answer)
 	if difference := s.difference(); difference != "" {
-		l.log.Warn("a shard has another list of shards than this sender", "difference", difference,
+		log.Warn("a shard has another list of shards than this sender", "difference", difference,
 			"hint", "run leasemq shard check")
 	}
 }
@@ -80,7 +81,7 @@ func (c *Client) awaitsList() bool {
 			defer list.isAsking.Store(false)
 			answer := new(protocol.ShowShardsAnswer)
 			if c.admin(l.ctx, protocol.OpShowShards, nil, nil, answer) == nil && !answer.AwaitsList {
-				list.note(l, answer)
+				list.note(l.log, answer)
 			}
 			pause(l.ctx, askForListEvery)
 		}()

@@ -19,7 +19,7 @@ from .. import _interrupts
 
 _SLOW_LOOKUP_SECONDS = 0.25  # how long a lookup may hold up the other addresses of a list
 _NO_SUCH_NAME = (socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME))
-# client/link_redial.go says why a dial that hangs is repeated.
+# client/internal/locator/redial.go says why a dial that hangs is repeated.
 _QUICK_DIAL_SECONDS, _QUICK_PHASE_SECONDS = 0.05, 0.4
 _SLOW_DIAL_SECONDS = 1.0  # after this time the kernel would send its request again too
 

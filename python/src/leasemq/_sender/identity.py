@@ -5,7 +5,7 @@ accepts connections and stays silent, so an address that does so may belong to t
 
 A promoted standby has the identity of its source, but a higher site number. A Sender never returns to a lower one.
 
-client/link_identity.go has the same rules.
+client/internal/locator has the same rules, and its scenarios check both.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-package client
+package locator
 
 import (
 	"context"
@@ -14,7 +14,7 @@ func TestAWaitForCPUTimeDoesNotCountAsTheRoundTripOfADial(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer listener.Close()
-	nc, err := dialTCP(t.Context(), listener.Addr().String())
+	nc, err := net.Dial("tcp", listener.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}

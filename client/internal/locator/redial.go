@@ -1,4 +1,4 @@
-package client
+package locator
 
 import (
 	"cmp"
@@ -44,14 +44,14 @@ func (d *redialer) interval(n int) time.Duration {
 	case n >= quickDials:
 		return max(slowDialAfter, 2*roundTrip)
 	case roundTrip == 0:
-		return nextAddressAfter
+		return NextAddressAfter
 	}
 	return max(quickDialAfter, 2*roundTrip)
 }
 
 // dial repeats a dial that hangs, without ending it. It returns the first connection or refusal, or else the error of
 // the first dial.
-func (d *redialer) dial(ctx context.Context, dial dialFunc, addr string) (net.Conn, error) {
+func (d *redialer) dial(ctx context.Context, dial DialFunc, addr string) (net.Conn, error) {
 	type result struct {
 		conn net.Conn
 		err  error
@@ -80,7 +80,7 @@ func (d *redialer) dial(ctx context.Context, dial dialFunc, addr string) (net.Co
 		dials.Go(func() {
 			ctx, cancel := context.WithTimeout(dialing, repeatedDialTimeout)
 			defer cancel()
-			if r := timedDial(ctx); r.err == nil || connectionRefused(r.err) {
+			if r := timedDial(ctx); r.err == nil || IsConnectionRefused(r.err) {
 				report(r)
 			}
 		})

@@ -1,4 +1,4 @@
-package client
+package locator
 
 import (
 	"context"
@@ -11,44 +11,48 @@ import (
 	"time"
 )
 
-// endpoint is one place at which a broker may listen. A host name has one for each of its IP addresses.
-type endpoint struct {
-	listed string // as it was given to Dial; TLS verifies its host
-	dialed string // what the dialer gets
+// Endpoint is one place at which a broker may listen. A host name has one for each of its IP addresses.
+type Endpoint struct {
+	Listed string // as it was given to New; TLS verifies its host
+	Dialed string // what the dialer gets
 }
 
-func (e endpoint) String() string {
-	if e.dialed == e.listed {
-		return e.listed
+// String returns the address as it was listed, and the one that it was resolved to.
+func (e Endpoint) String() string {
+	if e.Dialed == e.Listed {
+		return e.Listed
 	}
-	return e.listed + " (" + e.dialed + ")"
+	return e.Listed + " (" + e.Dialed + ")"
 }
 
-// lookupFunc returns the IP addresses of a host name.
-type lookupFunc func(ctx context.Context, host string) ([]net.IPAddr, error)
+// LookupFunc returns the IP addresses of a host name.
+type LookupFunc func(ctx context.Context, host string) ([]net.IPAddr, error)
 
-// resolver turns a link's addresses into endpoints. In a list, one name must neither hold up the others nor lose its
+// lookupTimeout limits a lookup that goes on in the background.
+const lookupTimeout = 10 * time.Second
+
+// resolver turns the addresses into endpoints. In a list, one name must neither hold up the others nor lose its
 // nodes in an outage of DNS. A slow lookup therefore goes on in the background, and the name keeps its last endpoints.
 type resolver struct {
 	addrs   []string
-	lookup  lookupFunc      // nil if the user's own dialer resolves names
+	lookup  LookupFunc      // nil if the user's own dialer resolves names
 	ctx     context.Context // ends the lookups
 	running sync.WaitGroup
 
-	known  sync.Map // the []endpoint of each name's latest successful lookup
+	known  sync.Map // the []Endpoint of each name's latest successful lookup
 	failed sync.Map // the names whose latest lookup has not shown whether they exist
 }
 
 // resolve returns the distinct endpoints, in order. It leaves a name without known endpoints to the dialer.
-func (r *resolver) resolve(ctx context.Context) (distinct []endpoint) {
+func (r *resolver) resolve(ctx context.Context) (distinct []Endpoint) {
 	if len(r.addrs) == 1 {
 		r.known.Clear()
 	}
 	r.refresh(ctx)
 	for _, addr := range r.addrs {
-		found := []endpoint{{addr, addr}}
+		found := []Endpoint{{addr, addr}}
 		if known, ok := r.known.Load(addr); ok {
-			found = known.([]endpoint)
+			found = known.([]Endpoint)
 		}
 		for _, e := range found {
 			if !slices.Contains(distinct, e) {
@@ -70,7 +74,7 @@ func (r *resolver) refresh(ctx context.Context) {
 		select {
 		case ok := <-usable:
 			if ok && tooSlow == nil {
-				tooSlow = time.After(nextAddressAfter)
+				tooSlow = time.After(NextAddressAfter)
 			}
 		case <-tooSlow:
 			return
@@ -86,7 +90,7 @@ func (r *resolver) lookUp(addr string) bool {
 	if r.lookup == nil || !isName {
 		return true
 	}
-	ctx, cancel := context.WithTimeout(r.ctx, defaultConnectTimeout)
+	ctx, cancel := context.WithTimeout(r.ctx, lookupTimeout)
 	defer cancel()
 	ips, err := r.lookup(ctx, host)
 	if dns, ok := errors.AsType[*net.DNSError](err); ok && dns.IsNotFound { // many platforms end a name with its node
@@ -97,9 +101,9 @@ func (r *resolver) lookUp(addr string) bool {
 		r.failed.Store(addr, true)
 		return false
 	}
-	var found []endpoint
+	var found []Endpoint
 	for _, ip := range ips {
-		found = append(found, endpoint{addr, net.JoinHostPort(ip.String(), port)})
+		found = append(found, Endpoint{addr, net.JoinHostPort(ip.String(), port)})
 	}
 	r.known.Store(addr, found)
 	r.failed.Delete(addr)
@@ -122,16 +126,16 @@ func splitName(addr string) (host, port string, isName bool) {
 }
 
 // countNodes returns for how many nodes the endpoints stand. An IPv4 and an IPv6 address of one name count as one.
-func countNodes(endpoints []endpoint) (n int) {
+func countNodes(endpoints []Endpoint) (n int) {
 	byName := map[string]struct{ v4, v6 int }{}
 	for _, e := range endpoints {
-		counts := byName[e.listed]
-		if strings.HasPrefix(e.dialed, "[") {
+		counts := byName[e.Listed]
+		if strings.HasPrefix(e.Dialed, "[") {
 			counts.v6++
 		} else {
 			counts.v4++
 		}
-		byName[e.listed] = counts
+		byName[e.Listed] = counts
 	}
 	for _, counts := range byName {
 		n += max(counts.v4, counts.v6)
@@ -140,6 +144,6 @@ func countNodes(endpoints []endpoint) (n int) {
 }
 
 // without returns a copy of endpoints that lacks e.
-func without(endpoints []endpoint, e endpoint) []endpoint {
-	return slices.DeleteFunc(slices.Clone(endpoints), func(other endpoint) bool { return other == e })
+func without(endpoints []Endpoint, e Endpoint) []Endpoint {
+	return slices.DeleteFunc(slices.Clone(endpoints), func(other Endpoint) bool { return other == e })
 }
