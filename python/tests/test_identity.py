@@ -1,4 +1,7 @@
-"""Foreign brokers and names with several addresses. Proxies in front of one real broker play all nodes."""
+"""Senders among foreign brokers. Proxies in front of one real broker play all nodes.
+
+test_locator_scenarios.py checks the rules of the choice.
+"""
 
 import contextlib
 import socket
@@ -14,7 +17,7 @@ from test_sender import read_frame
 import leasemq
 from leasemq._sender import connection, endpoints, identity, wire
 
-OWN, FOREIGN, UNSTATED = "leasemq-own", "leasemq-foreign", "leasemq"
+OWN, FOREIGN = "leasemq-own", "leasemq-foreign"
 FROZEN, STOPPED = "frozen", "stopped"
 A, B, C = "127.0.0.2", "127.0.0.3", "127.0.0.4"
 
@@ -26,7 +29,6 @@ class Network:
         self.nodes = {}  # the broker id, FROZEN or STOPPED of each address
         self.features = wire.FEATURE_CLUSTER
         self.followers = set()
-        self.sites = {}
         self.timeouts = set()
         self.used = []  # the address of each request other than HELLO
         self._broker = broker
@@ -55,8 +57,6 @@ class Network:
                 answer = read_frame(upstream)
                 if answer[3] == wire.HELLO:
                     body = bytearray(answer[24:49] + wire.short(self.nodes[ip].encode()))
-                    if ip in self.sites:
-                        body += struct.pack("<HI", 0, self.sites[ip])
                     features = self.features | (wire.FEATURE_RELAYED if ip in self.followers else 0)
                     struct.pack_into("<Q", body, 1, wire.parse_hello(body).features | features)
                     header = wire.parse_header(answer[:24])
@@ -105,42 +105,6 @@ def test_all_connections_of_a_sender_stay_with_its_cluster(network, caplog):
     assert caplog.text.count(A) == 1
 
 
-@pytest.mark.parametrize("others", [{B: FROZEN, C: FOREIGN}, {B: STOPPED, C: STOPPED}], ids=["no leader", "stopped"])
-def test_a_cluster_is_not_left_in_an_outage(network, others):
-    network.nodes, home = {A: OWN}, identity.Home()
-    connect(home)
-    network.nodes = {A: FOREIGN} | others
-    with pytest.raises(ConnectionError, match="belongs to another cluster"):
-        connect(home)
-
-
-def test_a_new_sender_waits_for_an_election_but_not_forever(network, monkeypatch, caplog):
-    network.nodes, home = {A: OWN, B: FROZEN, C: FROZEN}, identity.Home()
-    with pytest.raises(ConnectionError, match="too few addresses"):
-        connect(home)
-    monkeypatch.setattr(identity, "_ELECTION_SECONDS", 0)
-    connect(home)
-    assert "too few addresses" in caplog.text
-
-
-@pytest.mark.parametrize(
-    ("features", "after", "kept"),
-    [
-        (0, {A: FOREIGN, B: STOPPED, C: STOPPED}, FOREIGN),
-        (wire.FEATURE_CLUSTER, {A: STOPPED, B: FOREIGN, C: FOREIGN}, FOREIGN),
-        (wire.FEATURE_CLUSTER, {A: FOREIGN, B: UNSTATED}, OWN),
-    ],
-    ids=["emptied broker", "emptied cluster", "older leader"],
-)
-def test_a_replaced_cluster_is_followed(network, caplog, features, after, kept):
-    network.nodes, network.features, home = {A: OWN}, features, identity.Home()
-    connect(home)
-    network.nodes = after
-    connect(home)
-    assert home.identity == kept
-    assert ("moving to another cluster" in caplog.text) == (kept != OWN)
-
-
 def test_tls_verifies_the_name(network, monkeypatch):
     network.nodes, names = {A: OWN, B: OWN}, set()
 
@@ -152,15 +116,6 @@ def test_tls_verifies_the_name(network, monkeypatch):
     with leasemq.Sender("mq", tls=True, timeout=600) as sender:
         sender.send("t", "x")
     assert names == {"mq"}
-
-
-def test_a_majority_overrules_the_choice_of_a_minority(network, caplog):
-    network.nodes, home = {A: FOREIGN, B: STOPPED, C: STOPPED}, identity.Home()
-    connect(home)
-    assert "too few addresses" in caplog.text
-    network.nodes |= {B: OWN, C: OWN}
-    connect(home)
-    assert home.identity == OWN
 
 
 def test_a_single_broker_with_both_address_families_gets_the_whole_timeout(network, monkeypatch):
@@ -184,72 +139,3 @@ def test_a_connected_sender_returns_to_its_broker(network, monkeypatch):
         clock.monotonic = lambda: 60
         sender.status(sender.send("t", "x"))
     assert set(network.used) == {B}
-
-
-def test_a_name_in_a_list_keeps_its_addresses_while_dns_fails(network, monkeypatch):
-    def fail(*_):
-        raise socket.gaierror
-
-    monkeypatch.setattr(endpoints, "_SLOW_LOOKUP_SECONDS", PATIENCE)
-    network.nodes, resolver, addresses = {A: OWN, B: OWN}, endpoints.Resolver(), [("mq", 1), (C, 1)]
-    resolver.resolve(addresses, PATIENCE)
-    monkeypatch.setattr(socket, "getaddrinfo", fail)
-    assert [endpoint.ip for endpoint in resolver.resolve(addresses, PATIENCE)] == [A, B, C]
-
-
-@pytest.mark.parametrize(
-    ("blue", "code", "moves"),
-    [([A], socket.EAI_NONAME, True), ([A, B], socket.EAI_NONAME, False), ([A], socket.EAI_AGAIN, False)],
-    ids=["the name has ended", "the name had most nodes", "DNS fails"],
-)
-def test_a_name_that_does_not_exist_counts_as_a_stopped_node(network, monkeypatch, blue, code, moves):
-    def fail(*_):
-        raise socket.gaierror(code, "no address")
-
-    monkeypatch.setattr(endpoints, "_SLOW_LOOKUP_SECONDS", PATIENCE)
-    monkeypatch.setattr(socket, "getaddrinfo", lambda _, port, *__: [((ip, port),) for ip in blue])
-    network.nodes, home = {A: OWN, B: OWN, C: FOREIGN}, identity.Home()
-    connect(home, f"blue,{C}")
-    network.nodes |= {A: STOPPED, B: STOPPED}
-    monkeypatch.setattr(socket, "getaddrinfo", fail)
-    with contextlib.nullcontext() if moves else pytest.raises(ConnectionError, match="to move at once"):
-        connect(home, f"blue,{C}")
-    assert home.identity == (FOREIGN if moves else OWN)
-
-
-@pytest.mark.parametrize(
-    ("own", "back_after_seconds", "kept"),
-    [([A], 599, OWN), ([A], 601, FOREIGN), ([A, B], 86_400, OWN)],
-    ids=["soon after the short wait", "long after the short wait", "long after the long wait"],
-)
-def test_a_return_is_limited_only_after_the_short_wait(network, monkeypatch, caplog, own, back_after_seconds, kept):
-    clock = types.SimpleNamespace(monotonic=lambda: 0)
-    monkeypatch.setattr(identity, "time", clock)
-    monkeypatch.setattr(identity, "_LEAVE_FOR_MINORITY_SECONDS", 0)
-    home = identity.Home()
-    for state, expected in [(OWN, OWN), (STOPPED, FOREIGN)]:
-        network.nodes = dict.fromkeys(own, state) | {C: FOREIGN}
-        connect(home)
-        assert home.identity == expected
-    clock.monotonic = lambda: back_after_seconds
-    network.nodes[A] = OWN
-    connect(home)
-    assert (home.identity, home.next_recheck()) == (kept, None)
-    assert ("is final" in caplog.text) == (kept == FOREIGN)
-
-
-def test_a_sender_never_returns_to_a_site_that_a_standby_has_replaced(network):
-    home, settings = identity.Home(), {"LEASEMQ_ADDR": "mq:7650"}
-    network.sites = {A: 1, B: 2}
-
-    def connect_to(ip):
-        network.nodes = {ip: OWN}
-        with contextlib.closing(connection.Connection(home)) as opened:
-            opened.open(settings, PATIENCE)
-
-    connect_to(A)
-    connect_to(B)
-    with pytest.raises(ConnectionError, match="a promoted standby has replaced"):
-        connect_to(A)
-    connect_to(C)  # a restored backup states no site
-    connect_to(B)

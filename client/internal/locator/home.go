@@ -142,11 +142,15 @@ func (h *home) expireReturn() {
 	}
 }
 
-// mayLeave reports whether a search that has failed shows that another cluster has replaced the client's own.
+// mayLeave reports whether a search that has failed shows that the client must give up its cluster for another
+// one.
 func (h *home) mayLeave(s *search, dnsFails bool) bool {
 	h.waitsLong = false
 	clusters, nodes := s.foreignClusters(), countNodes(s.endpoints)
 	foreign := slices.Max(append(slices.Collect(maps.Values(clusters)), 0))
+	if h.left != "" && clusters[h.left] > 0 || h.provisional && 2*foreign > nodes { // as in Locator.reconsider
+		return true
+	}
 	if foreign == 0 || nodes > 1 && s.count(dialState.isUnidentified) > 0 {
 		h.replacedSince = time.Time{}
 		return false

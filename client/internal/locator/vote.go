@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// chooseCluster asks the other endpoints for their identities, adopts the cluster that most of them state, and returns
-// a connection to it. It closes all other connections, which may include first.
+// chooseCluster asks the other endpoints for their identities, adopts the cluster that the client has left or else the
+// one that most of them state, and returns a connection to it. It closes all other connections, which may include first.
 func (l *Locator) chooseCluster(ctx context.Context, first *answer, endpoints []Endpoint) *answer {
 	answers, nodes := []*answer{first}, countNodes(endpoints)
 	if nodes > 1 {
@@ -17,6 +17,9 @@ func (l *Locator) chooseCluster(ctx context.Context, first *answer, endpoints []
 		return slices.Index(endpoints, a.endpoint) - slices.Index(endpoints, b.endpoint)
 	})
 	chosen, votes := mostStated(answers)
+	if i := slices.IndexFunc(answers, l.home.isLeft); i >= 0 {
+		chosen = answers[i]
+	}
 	if i := slices.IndexFunc(answers, chosen.isRelayedTo); i >= 0 {
 		chosen = answers[i]
 	}
@@ -87,7 +90,11 @@ func (l *Locator) poll(ctx context.Context, first *answer, endpoints []Endpoint)
 		case <-ticker.C:
 			_, votes := mostStated(answers)
 			mayBeElecting := 2*votes < nodes && votes <= s.count(dialState.isSilent)
-			if 2*votes > nodes || time.Since(began) >= leaderSearchTime && !mayBeElecting {
+			isDecided := 2*votes > nodes || time.Since(began) >= leaderSearchTime && !mayBeElecting
+			if l.home.left != "" { // one answer of that cluster overrules any majority
+				isDecided = slices.ContainsFunc(answers, l.home.isLeft)
+			}
+			if isDecided {
 				cancel()
 			}
 		}

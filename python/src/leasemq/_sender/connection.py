@@ -177,7 +177,7 @@ class Connection:
         began = time.monotonic()
         connect = endpoint.connect_within if search.identities else endpoint.connect
         try:
-            self._greet(connect(timeout), context, name or endpoint.host, timeout)
+            self._greet(connect(timeout), endpoint, context, name, timeout)
         except (OSError, StatusError, UnicodeError) as error:
             search.errors[endpoint] = error
             if self._socket:
@@ -195,12 +195,19 @@ class Connection:
         self._home.join_site(other._identity, other._site)
         self._request_id = max(self._request_id, other._request_id)
 
-    def _greet(self, connected: socket.socket, context: ssl.SSLContext | None, name: str, timeout: float) -> None:
+    def _greet(
+        self,
+        connected: socket.socket,
+        endpoint: Endpoint,
+        context: ssl.SSLContext | None,
+        name: str | None,
+        timeout: float,
+    ) -> None:
         self._socket = connected
         self._socket.settimeout(timeout)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if context:
-            self._socket = context.wrap_socket(self._socket, server_hostname=name)
+            self._socket = context.wrap_socket(self._socket, server_hostname=name or endpoint.host)
         answer = self.call(wire.HELLO, _hello_request(), timeout)
         self.limits, self._epoch = wire.parse_hello(answer), wire.parse_hello_epoch(answer)
         if wire.parse_hello_version(answer) < wire.REQUIRED_VERSION or _REQUIRED_FEATURES & ~self.limits.features:
@@ -209,7 +216,7 @@ class Connection:
         if (expected := self._home.shard) and (stated := wire.parse_hello_shard(answer)) not in ("", expected):
             raise ProtocolError(f"wrong shard: the address of shard {expected} leads to shard {stated!r}")
         self._identity, self._site = wire.parse_hello_identity(answer), wire.parse_hello_site(answer)
-        self._home.check_site(self._identity, self._site)
+        self._home.check_site(endpoint, self._identity, self._site)
 
     def _prefer_leader(
         self, candidates: list[Endpoint], context: ssl.SSLContext | None, name: str | None, timeout: float
@@ -222,7 +229,7 @@ class Connection:
             other = Connection(self._home)
             with contextlib.closing(other), contextlib.suppress(OSError, StatusError, UnicodeError):
                 connected = endpoint.connect_within(min(timeout, _CANDIDATE_SECONDS))
-                other._greet(connected, context, name or endpoint.host, timeout)
+                other._greet(connected, endpoint, context, name, timeout)
                 self._home.report(endpoint, other._identity)
                 if self._is_relayed_to(other):
                     self._take(other, endpoint)

@@ -77,12 +77,15 @@ class Home:
         self.resolver = Resolver()
         self.single_broker: Endpoint | None = None  # where the latest connection went, unless that was a cluster
         self._waiting_since: float | None = None  # for silent addresses, or for a cluster that seems replaced
-        self._reported: dict[Endpoint, str] = {}
+        self._reported: dict[Endpoint, str | int] = {}  # the foreign identity or former site that was last logged
         self._sites: dict[str, int] = {}  # the highest site number that the Sender has used, by identity
 
-    def check_site(self, identity: str, site: int) -> None:
-        """Raises ConnectionError for a broker that its standby has replaced."""
+    def check_site(self, endpoint: Endpoint, identity: str, site: int) -> None:
+        """Raises ConnectionError for a broker that its standby has replaced, and logs it once."""
         if 0 < site < self._sites.get(identity, 0):
+            if self._reported.get(endpoint) != site:
+                self._reported[endpoint] = site
+                _log.warning("ignoring a broker that a promoted standby has replaced at %s", endpoint)
             raise ConnectionError(
                 "a promoted standby has replaced this broker; "
                 'if its address is right, see "Return to the old data" in docs/standby.md'
@@ -102,7 +105,7 @@ class Home:
         """Reports whether the remaining endpoints cannot change the choice. At least one must have answered."""
         self._expire_return()
         if self._left:
-            return self._left in search.identities.values() or self._has_majority(search)
+            return self._left in search.identities.values()  # one answer of that cluster overrules any majority
         if self._provisional:
             return "" in search.identities.values() or search.is_majority(search.most_stated())
         return bool(self._match(search))
@@ -143,10 +146,6 @@ class Home:
 
     def _match(self, search: Search) -> Endpoint | None:
         return next((e for e, identity in search.identities.items() if identity in ("", self.identity)), None)
-
-    def _has_majority(self, search: Search) -> bool:
-        match = self._match(search)
-        return match is not None and search.is_majority(match)
 
     def _await_election(self, search: Search, chosen: Endpoint, timeout: float) -> None:
         may_be_electing = search.is_minority(chosen) and search.count_votes(chosen) <= search.count_silent()
