@@ -94,13 +94,7 @@ type link struct {
 	unanswered        int
 	sessionUnanswered int
 	lastID            uint64
-
-	// See link_credit.go.
-	throttled      *StatusError // the broker's refusal while only urgent calls are sent; otherwise nil
-	isThrottled    atomic.Bool  // throttled != nil, for reading without mu
-	throttledUntil time.Time
-	resumes        bool // the next SEND has FlagResume
-	reducedCredit  int  // a lower credit for ordinary calls after throttling; 0 if there is none
+	throttle          throttle
 }
 
 // newLink returns a link without a connection, which a supervisor must start. It passes pushes to owner.
@@ -333,8 +327,8 @@ func (l *link) abandon(why error, c *call) (owned bool, err error) {
 	// A call in flight may take effect. A call that waits for a retry may have, if c.doubt is set.
 	doubt, setback, down := c.doubt || !owned, c.lastErr, l.down
 	var throttled error
-	if l.throttled != nil && !op.Urgent() {
-		throttled = l.throttled
+	if l.throttle.refusal != nil && !op.Urgent() {
+		throttled = l.throttle.refusal
 	} else if errors.Is(setback, ErrThrottled) { // it was throttled, and has not been sent again
 		throttled = setback
 	}
@@ -381,10 +375,8 @@ func (l *link) claim(from *conn, h protocol.Header) (*call, error) {
 	delete(l.pending, h.RequestID)
 	*l.used(c.op()) -= len(c.frame.b)
 	c.state = callFinished
-	if l.reducedCredit > 0 && h.Status != protocol.Throttled {
-		if l.reducedCredit += len(c.frame.b); l.reducedCredit >= l.limits.Load().credit {
-			l.reducedCredit = 0
-		}
+	if h.Status != protocol.Throttled {
+		l.throttle.raiseCredit(len(c.frame.b), l.limits.Load().credit)
 	}
 	if !l.urgent.empty() || !l.replies.empty() || !l.pops.empty() || !l.ordinary.empty() {
 		from.wakeWriter()

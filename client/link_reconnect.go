@@ -40,8 +40,7 @@ func (l *link) attach(c *conn) bool {
 	}
 	l.conn, l.down, l.loggingIn = c, nil, false
 	l.loggedIn.Store(false)
-	l.endThrottle()
-	l.resumes = false
+	l.throttle.end(false)
 	l.requeueDeferred()
 	for _, list := range []*callList{&l.urgent, &l.replies, &l.pops, &l.ordinary} {
 		for x, next := list.first, (*call)(nil); x != nil; x = next {

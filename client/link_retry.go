@@ -73,7 +73,7 @@ func (l *link) answered(from *conn, x *call) {
 	if l.loggedIn.Load() {
 		defer l.resumeAfterLogin()
 	}
-	if l.isThrottled.Load() {
+	if l.throttle.isOn.Load() {
 		defer l.resumeAfterThrottle()
 	}
 	if l.deferForLogin(from, x) || l.deferThrottled(x) {
