@@ -232,7 +232,8 @@ func scramMessage(text string) *protocol.LoginRequest {
 
 // deferForLogin defers x and returns true if x was refused with LOGIN_REQUIRED. It starts a login if none is running.
 func (l *link) deferForLogin(from *conn, x *call) bool {
-	if x.status != protocol.LoginRequired || x.err == nil || !l.connector.login.knowsUser() || x.op() == protocol.OpLogin {
+	if x.status != protocol.LoginRequired || x.err == nil || x.op() == protocol.OpLogin ||
+		!l.connector.login.knowsUser() {
 		return false
 	}
 	l.mu.Lock()

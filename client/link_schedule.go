@@ -11,8 +11,8 @@ import (
 // failoverTime is how long after the loss of a connection the client retries without backing off further.
 const failoverTime = 10 * time.Second
 
-// connectSchedule says how long an attempt to connect may take, and how soon the next one follows. Both are short enough
-// to keep the client's sessions alive.
+// connectSchedule says how long an attempt to connect may take, and how soon the next one follows. Both are short
+// enough to keep the client's sessions alive.
 type connectSchedule struct {
 	maxTimeout time.Duration // Options.ConnectTimeout
 

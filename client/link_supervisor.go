@@ -32,8 +32,8 @@ type outageListener interface {
 	brokerRestarted(epoch uint32)
 }
 
-// start makes the first connection, and starts the goroutine. With Options.ConnectInBackground, it leaves the connection
-// to the goroutine, and returns an error only for a malformed address.
+// start makes the first connection, and starts the goroutine. With Options.ConnectInBackground, it leaves the
+// connection to the goroutine, and returns an error only for a malformed address.
 func (s *supervisor) start(ctx context.Context) error {
 	l := s.link
 	if l.opts.ConnectInBackground {

@@ -6,9 +6,10 @@ import (
 	"time"
 )
 
-// A relayed connection costs the nodes much more CPU time than a direct one, so the client prefers the leader's address.
-// It looks for the leader only while it connects, before it has logged in or sent a call. That suffices because a change
-// of leader closes all connections. A working connection is never replaced, so no call or session notices the choice.
+// A relayed connection costs the nodes much more CPU time than a direct one, so the client prefers the leader's
+// address. It looks for the leader only while it connects, before it has logged in or sent a call. That suffices
+// because a change of leader closes all connections. A working connection is never replaced, so no call or session
+// notices the choice.
 
 const (
 	// leaderSearchTime is how long the search for the leader may delay a connection. It is short, because it prolongs

@@ -30,14 +30,14 @@ func TestTheSearchForTheLeaderIsShort(t *testing.T) {
 		want, dialed string
 		took         time.Duration
 	}{
-		"the leader is first":              {[]node{plainLeader, plainFollower, plainFollower}, "a", "a", 0},
-		"the leader is second":             {[]node{plainFollower, plainLeader, plainFollower}, "b", "a b", 0},
-		"the leader is last":               {[]node{plainFollower, plainFollower, plainLeader}, "c", "a b c", 0},
-		"the leader follows a frozen node": {[]node{plainFollower, frozen, plainLeader}, "c", "a b c", nextCandidateAfter},
-		"the first node is frozen":         {[]node{frozen, plainFollower}, "b", "a b a", NextAddressAfter + leaderSearchTime},
-		"there is one address":             {[]node{plainFollower}, "a", "a", 0},
-		"the leader is not listed":         {[]node{plainFollower, plainFollower}, "a", "a b", 0},
-		"the leader is unreachable":        {[]node{plainFollower, {}, lost}, "a", "a b c", leaderSearchTime},
+		"the leader is first":       {[]node{plainLeader, plainFollower, plainFollower}, "a", "a", 0},
+		"the leader is second":      {[]node{plainFollower, plainLeader, plainFollower}, "b", "a b", 0},
+		"the leader is last":        {[]node{plainFollower, plainFollower, plainLeader}, "c", "a b c", 0},
+		"a frozen node is between":  {[]node{plainFollower, frozen, plainLeader}, "c", "a b c", nextCandidateAfter},
+		"the first is frozen":       {[]node{frozen, plainFollower}, "b", "a b a", NextAddressAfter + leaderSearchTime},
+		"there is one address":      {[]node{plainFollower}, "a", "a", 0},
+		"the leader is not listed":  {[]node{plainFollower, plainFollower}, "a", "a b", 0},
+		"the leader is unreachable": {[]node{plainFollower, {}, lost}, "a", "a b c", leaderSearchTime},
 	} {
 		simulate(t, func(t *testing.T, n *network) {
 			l := n.listOf(test.nodes...)
@@ -45,7 +45,8 @@ func TestTheSearchForTheLeaderIsShort(t *testing.T) {
 			if l.Watch(t.Context()) {
 				t.Errorf("%s: Watch has moved", name)
 			}
-			if dialed := n.takeDials(); at != test.want || took != test.took || !slices.Equal(dialed, strings.Fields(test.dialed)) {
+			dialed := n.takeDials()
+			if at != test.want || took != test.took || !slices.Equal(dialed, strings.Fields(test.dialed)) {
 				t.Errorf("%s: at %s after %v and dials of %v", name, at, took, dialed)
 			}
 		})

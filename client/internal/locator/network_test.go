@@ -51,8 +51,8 @@ func answers(role Role, identity string) node {
 
 var leader, follower, single = answers(Leader, "blue"), answers(Follower, "blue"), answers(Single, "blue")
 
-// network simulates the nodes and DNS for one Locator, and is its Greeter. It opens no socket. Tests name each node, and
-// the network makes up its IP address.
+// network simulates the nodes and DNS for one Locator, and is its Greeter. It opens no socket. Tests name each node,
+// and the network makes up its IP address.
 type network struct {
 	t   *testing.T
 	log logtest.Buffer

@@ -94,7 +94,8 @@ func parseNode(words []string) (node, error) {
 	to := answers(role, strings.TrimSuffix(words[1], "unstated"))
 	for _, word := range words[2:] {
 		key, value, _ := strings.Cut(word, "=")
-		if _, err := fmt.Sscan(value, map[string]*uint32{"epoch": &to.broker.Epoch, "site": &to.broker.Site}[key]); err != nil {
+		field := map[string]*uint32{"epoch": &to.broker.Epoch, "site": &to.broker.Site}[key]
+		if _, err := fmt.Sscan(value, field); err != nil {
 			return to, err
 		}
 	}

@@ -14,8 +14,8 @@ import (
 // lookUpAgainAfter is the interval of new lookups while dials hang.
 const lookUpAgainAfter = 500 * time.Millisecond
 
-// search is one round of attempts to connect. It records what each endpoint did, which tells after a failure whether the
-// broker is down, has no leader, or was replaced.
+// search is one round of attempts to connect. It records what each endpoint did, which tells after a failure whether
+// the broker is down, has no leader, or was replaced.
 type search struct {
 	locator   *Locator
 	endpoints []Endpoint
@@ -56,7 +56,8 @@ func (s *search) stateAt(e Endpoint) dialState {
 
 // count returns the number of nodes whose state matches.
 func (s *search) count(matches func(dialState) bool) int {
-	return countNodes(slices.DeleteFunc(slices.Clone(s.endpoints), func(e Endpoint) bool { return !matches(s.stateAt(e)) }))
+	differs := func(e Endpoint) bool { return !matches(s.stateAt(e)) }
+	return countNodes(slices.DeleteFunc(slices.Clone(s.endpoints), differs))
 }
 
 // inOrder returns the endpoints, beginning with the most promising one. A single broker returns where it was, whereas
@@ -147,7 +148,8 @@ func (s *search) run(ctx context.Context) (a *answer, err error) {
 // clients and pay for their TLS handshakes.
 func (s *search) openAtBalancer(ctx context.Context, e Endpoint) (*answer, error) {
 	var hasPatientAttempt atomic.Bool
-	return s.locator.race(ctx, []Endpoint{e, e}, NextAddressAfter, func(ctx context.Context, e Endpoint) (*answer, error) {
+	twice := []Endpoint{e, e}
+	return s.locator.race(ctx, twice, NextAddressAfter, func(ctx context.Context, e Endpoint) (*answer, error) {
 		if hasPatientAttempt.CompareAndSwap(false, true) {
 			defer hasPatientAttempt.Store(false)
 			return s.openAt(ctx, e)
@@ -210,8 +212,9 @@ func (s *search) dial(ctx context.Context, e Endpoint) (net.Conn, error) {
 	return l.redialer.dial(ctx, l.dial, e.Dialed)
 }
 
-// errorOfSingleBroker narrows the error of a search down to the broker's own endpoint. A name such as localhost can have
-// several addresses, of which the broker listens on only one. Only a refusal at that one proves that the broker is down.
+// errorOfSingleBroker narrows the error of a search down to the broker's own endpoint. A name such as localhost can
+// have several addresses, of which the broker listens on only one. Only a refusal at that one proves that the broker is
+// down.
 func (s *search) errorOfSingleBroker(ctx context.Context, ofAll error) error {
 	for _, e := range s.endpoints {
 		if o := s.stateAt(e); o.isUnidentified() {

@@ -7,7 +7,8 @@ import (
 )
 
 // chooseCluster asks the other endpoints for their identities, adopts the cluster that the client has left or else the
-// one that most of them state, and returns a connection to it. It closes all other connections, which may include first.
+// one that most of them state, and returns a connection to it. It closes all other connections, which may include
+// first.
 func (l *Locator) chooseCluster(ctx context.Context, first *answer, endpoints []Endpoint) *answer {
 	answers, nodes := []*answer{first}, countNodes(endpoints)
 	if nodes > 1 {
@@ -45,7 +46,8 @@ func (l *Locator) Watch(ctx context.Context) (hasMoved bool) {
 	return false
 }
 
-// reconsider adopts the cluster that the client has left, or one that overrules a provisional choice, if either answers.
+// reconsider adopts the cluster that the client has left, or one that overrules a provisional choice, if either
+// answers.
 func (l *Locator) reconsider(ctx context.Context) (hasMoved bool) {
 	h, endpoints := &l.home, l.resolver.resolve(ctx)
 	answers, nodes, before := l.poll(ctx, l.current, endpoints), countNodes(endpoints), h.identity
