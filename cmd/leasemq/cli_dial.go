@@ -65,7 +65,7 @@ func (a *app) dialAt(ctx context.Context, addr string) (*client.Client, error) {
 			return c, nil
 		}
 		if !mayBeStarting(err) || time.Since(began) > startPatience {
-			return nil, a.noBroker(err)
+			return nil, unreachableError{a.noBroker(err)}
 		}
 		status, refused := errors.AsType[*client.StatusError](err)
 		if !told && refused && protocol.Opcode(status.Op) == protocol.OpLogin && status.Status == client.StatusInternal {
@@ -79,7 +79,7 @@ func (a *app) dialAt(ctx context.Context, addr string) (*client.Client, error) {
 		select {
 		case <-time.After(redialEvery):
 		case <-ctx.Done():
-			return nil, a.noBroker(err)
+			return nil, unreachableError{a.noBroker(err)}
 		}
 	}
 }

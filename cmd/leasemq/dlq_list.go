@@ -70,6 +70,7 @@ func (a *app) dlqList(of *jobState) *cobra.Command {
 	var f deadFlags
 	var scope groupScope
 	var all bool
+	var most int
 	c := &cobra.Command{
 		Use:     "list [--group G]",
 		Aliases: []string{"ls"},
@@ -78,10 +79,10 @@ func (a *app) dlqList(of *jobState) *cobra.Command {
 numbers, IDs and quoted text share a row, unless they come from different tasks or lines of code. To
 select the %[1]ss of a row, pass its KIND to --kind, and its TAG to --tag.
 
-With --all or a filter, the command lists individual %[1]ss. Without --group, it covers all
-groups.`, of.noun),
+With --all, --max or a filter, the command lists individual %[1]ss. Without --group, it covers
+all groups.`, of.noun),
 		Args:    noArguments,
-		PreRunE: func(c *cobra.Command, _ []string) error { return f.check(c) },
+		PreRunE: func(c *cobra.Command, _ []string) error { return cmp.Or(f.check(c), atLeastOne(c, "max", most)) },
 		RunE: a.connects(func(ctx context.Context, c *client.Client, _ []string) error {
 			q, err := a.deadQuery(&f)
 			if err != nil {
@@ -92,8 +93,8 @@ groups.`, of.noun),
 				return err
 			}
 			letters := func(group string) iter.Seq2[*summary.Job, error] { return of.list(c, ctx, group, q) }
-			if all || f.narrowed {
-				return a.listDead(of, scope, rowsOfGroups(scope, groups, letters), f.narrowed)
+			if all || f.narrowed || most > 0 {
+				return a.listDead(of, scope, rowsOfGroups(scope, groups, letters), f.narrowed, most)
 			}
 			return a.listKinds(of, scope, groups, letters)
 		}),
@@ -101,12 +102,14 @@ groups.`, of.noun),
 	scope.addTo(c)
 	f.addFilters(c, of)
 	c.Flags().BoolVar(&all, "all", false, "list individual "+of.noun+"s instead of grouping them by error")
+	c.Flags().IntVar(&most, "max", 0, "maximum number of "+of.noun+"s to list (default: all)")
 	return c
 }
 
-// listDead prints dead letters or retrying jobs while they arrive from the broker, and then their count.
+// listDead prints dead letters or retrying jobs while they arrive from the broker, and then their count. It stops
+// after most jobs, unless that is 0.
 func (a *app) listDead(
-	of *jobState, scope groupScope, letters iter.Seq2[inGroup[summary.Job], error], narrowed bool,
+	of *jobState, scope groupScope, letters iter.Seq2[inGroup[summary.Job], error], narrowed bool, most int,
 ) error {
 	times := "DIED"
 	if of == retryingJobs {
@@ -129,11 +132,13 @@ func (a *app) listDead(
 		return fmt.Sprintf("%s%s\t%s\t%s\t%s\t%s\t%d\t%s", scope.column(letter.group), x.ID, when,
 			x.Topic, cmp.Or(escaped(x.Tag), "-"), cmp.Or(escaped(x.Key), "-"), x.Attempts, errorOf(x.Error, x.End))
 	}
-	n, err := printWhileListing(a, letters, 0, scope.column("GROUP")+"ID\t"+times+"\tTOPIC\tTAG\tKEY\tATTEMPTS\tERROR", toJSON, toRow)
+	n, err := printWhileListing(a, letters, most, scope.column("GROUP")+"ID\t"+times+"\tTOPIC\tTAG\tKEY\tATTEMPTS\tERROR", toJSON, toRow)
 	if err != nil {
 		return err
 	}
-	if narrowed {
+	if most > 0 && n == most {
+		a.note("stopped after %s of %s (--max)", counted(n, of.noun), scope.words())
+	} else if narrowed {
 		a.note("%s", of.matching(uint64(n), scope.words()))
 	} else {
 		a.note("%s of %s", counted(n, of.noun), scope.words())

@@ -370,3 +370,16 @@ func TestDLQRetryOfAnIDThatIsNoDeadLetterFails(t *testing.T) {
 		}
 	})
 }
+
+func TestDLQListStopsAtMax(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		at(t, b, "", "group", "create", "billing", "--max-failures", "1")
+		at(t, b, numbers(3), "send", "--topic", "orders")
+		failAll(t, b, "orders", func(string) string { return "no address" })
+		r := at(t, b, "", "dlq", "list", "--group", "billing", "--max", "2")
+		if strings.Count(r.stdout, "no address") != 2 || !strings.Contains(r.stderr, "stopped after 2 dead letters") {
+			t.Errorf("%s%s", r.stdout, r.stderr)
+		}
+	})
+}

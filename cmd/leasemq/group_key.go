@@ -24,7 +24,7 @@ import (
 func (a *app) groupKey() *cobra.Command {
 	var running int
 	var rate keyRate
-	var pause, resume, clear bool
+	var pause, resume, keepPause, clear bool
 	var length time.Duration
 	c := &cobra.Command{
 		Use:   "key GROUP KEY",
@@ -34,8 +34,8 @@ func (a *app) groupKey() *cobra.Command {
 key's own, or else the group's. A rate without a period keeps the current period.
 
 --pause and --resume keep the key's limits. Setting or clearing a limit also ends a pause; add
---pause to set a limit of a key that must stay paused. A pause with --for never shortens another
-pause, and the right consume suffices for up to 24 hours.
+--keep-pause to set a limit without that. A pause with --for never shortens another pause, and the
+right consume suffices for up to 24 hours.
 
   leasemq group key billing customer-7 --running 20 --rate 5/s
   leasemq group key billing customer-7 --rate 100/m
@@ -55,6 +55,8 @@ pause, and the right consume suffices for up to 24 hours.
 		change := keyChange{pauseMs: protocol.EndPause}
 		if pause {
 			change.pauseMs = protocol.PauseForever
+		} else if keepPause {
+			change.pauseMs = 0
 		}
 		switch {
 		case !flags.Changed("running"):
@@ -91,12 +93,14 @@ pause, and the right consume suffices for up to 24 hours.
 	c.Flags().BoolVar(&pause, "pause", false, "deliver no messages of the key until --resume")
 	durationVar(c.Flags(), &length, "for", 0, "with --pause, resume automatically after this time (default: never)")
 	c.Flags().BoolVar(&resume, "resume", false, "end the pause of the key, and keep its limits")
+	c.Flags().BoolVar(&keepPause, "keep-pause", false, "set the limits without ending a pause of the key")
 	c.Flags().BoolVar(&clear, "clear", false, "remove the key's limits and its pause, so that the group's limits apply again")
 	c.MarkFlagsOneRequired("running", "rate", "pause", "resume", "clear")
 	for _, other := range []string{"running", "rate", "pause", "resume"} {
 		c.MarkFlagsMutuallyExclusive("clear", other)
 	}
-	c.MarkFlagsMutuallyExclusive("pause", "resume")
+	c.MarkFlagsMutuallyExclusive("pause", "resume", "keep-pause")
+	c.MarkFlagsMutuallyExclusive("clear", "keep-pause")
 	return c
 }
 
@@ -301,8 +305,8 @@ func (a *app) changeKeyLimit(ctx context.Context, c *client.Client, group, key s
 	if old.Paused && change.pauseMs == protocol.EndPause && limit != (client.KeyLimit{}) {
 		a.note("leasemq: this ended the pause of the key")
 	}
-	if left := uint64(old.PauseLeft.Milliseconds()); old.Paused && change.pauseMs < protocol.EndPause &&
-		(left == 0 || left > change.pauseMs) {
+	isTimed := change.pauseMs != 0 && change.pauseMs < protocol.EndPause
+	if left := uint64(old.PauseLeft.Milliseconds()); old.Paused && isTimed && (left == 0 || left > change.pauseMs) {
 		a.note("leasemq: the key keeps its longer pause; to shorten that, resume the key first")
 	}
 	if whole != nil && !whole.Delete {

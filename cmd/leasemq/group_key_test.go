@@ -191,3 +191,18 @@ func TestAKeysRateKeepsItsPeriod(t *testing.T) {
 		}
 	})
 }
+
+func TestKeepPauseSetsALimitOfAPausedKey(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		at(t, b, "", "group", "create", "g")
+		at(t, b, "", "group", "key", "g", "k", "--pause", "--for", "1h")
+		if r := at(t, b, "", "group", "key", "g", "k", "--running", "3", "--keep-pause"); r.stderr != "" {
+			t.Errorf("unexpected note: %s", r.stderr)
+		}
+		keys := at(t, b, "", "group", "keys", "g", "-o", "json").stdout
+		if !strings.Contains(keys, `"max_running":0`) || !strings.Contains(keys, `"max_running_unpaused":3`) {
+			t.Errorf("the key is not paused with a limit of 3: %s", keys)
+		}
+	})
+}
