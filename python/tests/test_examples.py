@@ -25,7 +25,7 @@ def run(command, **options):
 
 
 def test_the_manual(broker, tmp_path):
-    worker, sending, streaming, caller, test = code_blocks("docs/python.md", "python")
+    worker, sending, streaming, caller, *_, test = code_blocks("docs/python.md", "python")  # see test_admin.py
     (tmp_path / "worker.py").write_text(worker)
     (tmp_path / "test_billing.py").write_text(test)
     env = broker.env | {"PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.defpath}"}

@@ -10,6 +10,7 @@ from conftest import PATIENCE, ROOT, long
 from test_examples import run
 
 import leasemq
+from leasemq._binary import find_binary
 from leasemq.testing import Broker
 
 LAST_RELEASE = "26970368"
@@ -102,6 +103,7 @@ def test_this_package_works_with_the_released_broker_and_binary(tmp_path, monkey
     unpack_release(tmp_path)
     released = tmp_path / "bin/leasemq"
     run(["go", "build", "-o", released, "./cmd/leasemq"], cwd=tmp_path)
+    current = find_binary()
     monkeypatch.setenv("LEASEMQ_BINARY", str(released))
     (tmp_path / "worker.py").write_text(
         "import leasemq\n"
@@ -115,5 +117,16 @@ def test_this_package_works_with_the_released_broker_and_binary(tmp_path, monkey
         assert sender.wait(done).json() == 1
         assert sender.status(done).state == "done"
         assert "division by zero" in broker.run("message", "show", dead.id)
+
+        admin = leasemq.Admin(sender)
+        with pytest.raises(leasemq.Error, match="upgrade the binary"):
+            admin.backlog("g")
+        with monkeypatch.context() as upgraded:
+            upgraded.setenv("LEASEMQ_BINARY", current)
+            admin.pause_group("g", duration="1h")
+            assert admin.backlog("g").paused
+            assert [job.id for job in admin.dead_jobs("g")] == [dead.id]
+            with pytest.raises(leasemq.Refused, match=r"needs version 0\.13"):
+                admin.pause_key("g", "k", duration="1h")
 
     run_released_tests_with_this_package(tmp_path, *without(TEST_OF_EQUAL_VERSIONS), *arguments)

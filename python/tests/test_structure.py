@@ -10,7 +10,7 @@ SOURCE = ROOT / "python/src"
 LAYERS = [
     [],  # the private modules that no other layer names: values, errors and settings
     ["_sender"],
-    ["_app", "_children", "_task"],
+    ["_admin", "_app", "_children", "_task"],
     ["_worker"],
     ["_inline"],
     ["", "__main__", "django", "otel", "outbox", "step", "testing"],

@@ -5,6 +5,8 @@ messages and waits for their results; a program that does only that can use a Se
 """
 
 from . import step
+from ._admin.calls import Admin
+from ._admin.results import Backlog, DeadJob
 from ._app import App, TaskSet
 from ._errors import (
     BatchError,
@@ -36,13 +38,16 @@ from ._task import AsyncTask, Task, TaskJob, TaskMessage, TaskSender
 from ._version import __version__
 
 __all__ = [
+    "Admin",
     "App",
     "AsyncTask",
+    "Backlog",
     "BatchError",
     "BinaryNotFound",
     "Cancelled",
     "CheckpointError",
     "Chunk",
+    "DeadJob",
     "Duplicate",
     "Error",
     "Job",

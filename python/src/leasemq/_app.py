@@ -10,6 +10,7 @@ from functools import cached_property
 from typing import Any, overload
 
 from . import _rules
+from ._admin.calls import Admin
 from ._definition import DEFAULT_TOPIC, Definition, UniqueRule, UniqueUntil, check_switch
 from ._errors import Error
 from ._job import Job
@@ -265,6 +266,11 @@ class App(Sender, _TaskDecorators):
     @cached_property
     def _registry(self) -> Registry:
         return Registry()
+
+    @cached_property
+    def admin(self) -> Admin:
+        """Pauses, limits, backlogs, dead jobs and schedules on this App's broker."""
+        return Admin(self)
 
     def _add_task(self, task: Definition) -> None:
         self._registry.add_task(task)

@@ -103,7 +103,7 @@ class CheckpointError(Error):
 
 
 class BinaryNotFound(Error):
-    """The leasemq binary, which workers and test brokers need, is not installed."""
+    """The leasemq binary, which workers, Admin and test brokers need, is not installed."""
 
 
 class Reject(Exception):

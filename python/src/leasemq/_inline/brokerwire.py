@@ -69,6 +69,13 @@ def parse_signal_request(body: bytes) -> tuple[JobRef, str, str, bytes, str]:
     return *fields, reader.text() if reader.has_more() else ""
 
 
+def parse_pause_request(body: bytes) -> tuple[str, str, float]:
+    """Returns the group, the key and the seconds."""
+    reader = jobwire._Reader(body)
+    (pause_ms,) = jobwire.PAUSE_HEAD.unpack(reader.take(jobwire.PAUSE_HEAD.size))
+    return reader.text(), _text(reader.take(reader.take(1)[0])), pause_ms / 1000
+
+
 def steps_answer(rows: list[JobStep]) -> bytes:
     """The value of each row is bytes or None. The answer has no times."""
     numbers = {name: number for names in (steplist.KINDS, steplist.STATES) for number, name in names.items()}

@@ -46,7 +46,8 @@ def inline(*senders: Sender, eager: bool = False, raise_errors: bool = True, res
 
     Jobs run in the test's own thread or event loop, when the test drains the queue or waits for a job. Mocks and a test
     database therefore apply. Encoding, hooks, retries, results, output and checkpoints work as on a broker, but
-    back-offs take no time. Order, priorities, rates, leases, start deadlines and schedules are not imitated.
+    back-offs and timed pauses take no time. Order, priorities, rates, leases, start deadlines and schedules are not
+    imitated, and the other calls of Admin raise Error.
 
     With ``eager``, each send outside a job also drains the queue.
 
@@ -119,6 +120,11 @@ class InlineQueue:
         dead = (job for jobs in self._store.messages() for job in jobs if job.state == "dead")
         return [JobStatus(j.id, j.topic, j.group, j.state, True, j.attempts, "", j.answer().error) for j in dead]
 
+    @property
+    def pauses(self) -> list[tuple[str, str, float]]:
+        """The group, the order key or "", and the seconds of each timed pause so far. A pause delays no job."""
+        return list(self._store.pauses)
+
     def drain(self, *, delayed: bool = False) -> None:
         """Runs jobs, their retries and the jobs that they send, until none is ready.
 
@@ -142,6 +148,7 @@ class _Store:
         self._registries = registries
         self.lock = threading.RLock()
         self.now_ms = 0
+        self.pauses: list[tuple[str, str, float]] = []
         self._jobs: dict[str, list[InlineJob]] = {}  # by id, with one job for each group
         self._unique_ids: dict[tuple[str, bytes], str] = {}  # by topic and unique key
         self._ready: deque[InlineJob] = deque()  # it may also hold jobs that cannot start
@@ -271,6 +278,9 @@ class _Store:
     async def _answer(self, request: Request, blocking: bool) -> bytes:
         if request.opcode == wire.SHOW_OUTBOX:
             return jobwire.NO_RELAY
+        if request.opcode == wire.CHANGE_LIMITS:
+            self.pauses.append(brokerwire.parse_pause_request(request.body))
+            return b""
         if request.opcode == wire.CANCEL:
             ref = brokerwire.parse_cancel_request(request.body)
             with self.lock:

@@ -24,6 +24,7 @@ _ID = struct.Struct("<I4xQ")
 _WAIT_TAIL = struct.Struct("<I?QI")
 _WAIT_HEAD = struct.Struct("<BBB?16sQIQI")
 _WAIT_DETAILS = struct.Struct("<?BQI")
+PAUSE_HEAD = struct.Struct("<14xQ")  # a CHANGE_LIMITS request that sets no limit
 _CANCEL_HEAD = struct.Struct("<B16s10xQ")
 _OPEN_STATES: dict[int, JobState] = {1: "delayed", 2: "ready", 3: "blocked", 4: "leased", 5: "retrying", 7: "suspended"}
 _ENDINGS: dict[int, JobState] = {1: "done", 2: "cancelled", 3: "dead", 4: "dropped", 5: "skipped"}
@@ -174,6 +175,11 @@ def parse_cancel(body: bytes) -> CancelAnswer:
         for i, ending in enumerate(reader.take(reader.u32())[: len(cancelled)]):
             cancelled[i] |= ending == _ENDING_CANCELLED
     return CancelAnswer(JobRef(id, handle, topic), place, cancelled)
+
+
+def pause_request(group: str, key: bytes, pause_ms: int) -> bytes:
+    """An empty key pauses the whole group."""
+    return PAUSE_HEAD.pack(pause_ms) + short(group.encode()) + short(key) + bytes([not key])
 
 
 def recall_request(job: JobRef) -> bytes:

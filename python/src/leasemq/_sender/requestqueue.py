@@ -117,6 +117,8 @@ class RequestQueue:
             raise OutcomeUnknown(f"the job may be cancelled, since an attempt got no answer; after that: {unavailable}")
         if request.opcode == wire.SIGNAL and request.sent:
             raise OutcomeUnknown(f"the signal may be stored, since an attempt got no answer; after that: {unavailable}")
+        if request.opcode == wire.CHANGE_LIMITS and request.sent:
+            raise OutcomeUnknown(f"the pause may be stored, since an attempt got no answer; after that: {unavailable}")
         raise unavailable
 
     def _submit(self, request: Request) -> None:

@@ -396,6 +396,10 @@ class Sender:
             shard._given, shard.__own_shard = given | {_settings.ADDR: addresses[name]}, name
             shard.__shard_names, shard._send_hooks = list(addresses), self._send_hooks
 
+    def _senders_by_shard(self) -> Mapping[str, Sender]:
+        """Without shards, the only entry is this Sender."""
+        return self.__shards if self._routes_to_shards() else {self.__own_shard: self}
+
     def _routes_to_shards(self) -> bool:
         return bool(self.__shards) and not self._stand_in
 
