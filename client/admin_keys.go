@@ -16,6 +16,7 @@ import (
 //
 //	KeyLimit{Rate: 600, RatePer: time.Minute}
 //	KeyLimit{Running: new(50), Rate: NoKeyLimit}
+//	KeyLimit{Budget: 50_000, BudgetPer: time.Minute}
 type KeyLimit struct {
 	Running   *int // maximum number of leased messages, at least 1
 	PerSecond int  // maximum number of starts per second, from 1 to 100,000; 0 if Rate is set
@@ -24,15 +25,20 @@ type KeyLimit struct {
 	// up to an hour.
 	Rate    int
 	RatePer time.Duration
+
+	// Budget is how many units the key's jobs may book in any BudgetPer, which is from 1 s to 1 h and has no default.
+	Budget    int
+	BudgetPer time.Duration
 }
 
 // NoKeyLimit means no limit in a field of KeyLimit.
 const NoKeyLimit = -1
 
-// SetKeyLimit replaces the limits of one order key, which override GroupOptions.MaxPerKey and MaxKeyRate. They apply at
-// once, but do not stop running handlers. A paused key stays paused, unless limit has Running.
+// SetKeyLimit replaces the limits of one order key, which override GroupOptions.MaxPerKey, MaxKeyRate and KeyBudget.
+// They apply at once, but do not stop running handlers. A paused key stays paused, unless limit has Running.
 //
-// Errors: ErrGroupNotFound; ErrInvalid, also if limit is empty.
+// Errors: ErrGroupNotFound; ErrInvalid, also if limit is empty; ErrUnsupported for a Budget while a broker or a node of
+// its cluster runs version 0.12.
 func (c *Client) SetKeyLimit(ctx context.Context, group, key string, limit KeyLimit) error {
 	r, err := limit.request(group, key)
 	if err == nil {
@@ -61,11 +67,24 @@ func (l KeyLimit) request(group, key string) (*protocol.ChangeLimitsRequest, err
 		return nil, invalid(op, "a key's limit has either PerSecond, or Rate and RatePer")
 	case rate < NoKeyLimit || rate > protocol.MaxKeyRate || rate == 0 && l.RatePer != 0:
 		return nil, invalid(op, "a rate of %d, but 1 to %d are legal", rate, protocol.MaxKeyRate)
-	case per < time.Second || per > protocol.MaxKeyRatePerMs*time.Millisecond || per%time.Millisecond != 0:
+	case !isKeyPeriod(per):
 		return nil, invalid(op, "the period of a key's rate is %v, but must be from 1s to 1h, in whole milliseconds", per)
+	case l.Budget < NoKeyLimit || int64(l.Budget) >= int64(protocol.UnlimitedUnits) || l.Budget == 0 && l.BudgetPer != 0:
+		return nil, invalid(op, "a budget of %d, but 1 to %d are legal", l.Budget, protocol.UnlimitedUnits-1)
+	case l.Budget > 0 && l.BudgetPer == 0:
+		return nil, invalid(op, "a budget needs its period: set BudgetPer beside Budget")
+	case l.Budget > 0 && !isKeyPeriod(l.BudgetPer):
+		return nil, invalid(op, "the period of a key's budget is %v, but must be from 1s to 1h, in whole milliseconds",
+			l.BudgetPer)
 	}
-	// The conversions turn NoKeyLimit into UnlimitedPerKey.
-	r := &protocol.ChangeLimitsRequest{SetRunning: true, SetRate: true, Starts: uint32(rate), Group: group, Key: key}
+	// The conversions turn NoKeyLimit into UnlimitedPerKey and UnlimitedUnits.
+	r := &protocol.ChangeLimitsRequest{
+		SetRunning: true, SetRate: true, Starts: uint32(rate), SetBudget: true, Budget: uint32(l.Budget),
+		Group: group, Key: key,
+	}
+	if l.Budget > 0 {
+		r.BudgetPeriodMs = uint32(l.BudgetPer.Milliseconds())
+	}
 	if per != time.Second {
 		r.PeriodMs = uint32(per.Milliseconds())
 	}
@@ -79,6 +98,10 @@ func (l KeyLimit) request(group, key string) (*protocol.ChangeLimitsRequest, err
 		r.Running, r.PauseMs = uint32(*l.Running), protocol.EndPause
 	}
 	return r, nil
+}
+
+func isKeyPeriod(per time.Duration) bool {
+	return per >= time.Second && per <= protocol.MaxKeyRatePerMs*time.Millisecond && per%time.Millisecond == 0
 }
 
 // ClearKeyLimit removes a key's own limits, so that the group's limits apply again, and ends its pause.
@@ -150,6 +173,9 @@ func (c *Client) changeKey(ctx context.Context, r *protocol.ChangeLimitsRequest)
 	if r.HasTimedPause() {
 		return nil, fmt.Errorf("a timed pause of a key needs version 0.13 on every node of the broker: %w", err)
 	}
+	if r.Budget != 0 {
+		return nil, fmt.Errorf("the budget of a key needs version 0.13 on every node of the broker: %w", err)
+	}
 	rules, err := c.groupRules(ctx, r.Group)
 	if err != nil {
 		return nil, err
@@ -209,11 +235,15 @@ type Key struct {
 	Waiting uint64 // blocked messages, including one that is about to be delivered
 
 	// Limit has the limits that apply while the key is not paused, whether they are its own or the group's. Its Running
-	// is never nil, but 0 if a broker of 0.12 has paused the key.
+	// is never nil, but 0 if a broker of 0.12 has paused the key. Its Budget is 0 if neither the key nor the group sets
+	// one.
 	Limit      KeyLimit
-	Own        bool // OwnRunning or OwnRate is set
+	Own        bool // OwnRunning, OwnRate or OwnBudget is set
 	OwnRunning bool // Limit.Running is the key's own rather than the group's
 	OwnRate    bool // the rate is the key's own
+	OwnBudget  bool // the budget is the key's own
+
+	Booked uint64 // the units that count against the key's budget now
 
 	// Paused reports whether the key is paused. PauseLeft is the remaining time, or 0 if the pause has no end.
 	Paused    bool
@@ -233,15 +263,22 @@ func (c *Client) Keys(ctx context.Context, group string) ([]Key, error) {
 	for i, x := range a.Rows {
 		k := Key{Key: x.Key, Running: x.Running, Waiting: x.Waiting, Paused: x.MostAtOnce == 0}
 		k.OwnRunning, k.OwnRate = x.Own && !k.Paused, x.Own
+		var own protocol.KeyOverride
 		if i < len(a.Overrides) {
-			own := a.Overrides[i]
+			own = a.Overrides[i]
+			k.OwnBudget, k.Booked = own.OwnBudget, own.Booked
 			k.OwnRunning, k.OwnRate, x.MostAtOnce = own.OwnRunning, own.OwnRate, own.MostAtOnce
 			k.Paused, k.PauseLeft = pauseOf(own.PauseMs)
 		}
-		k.Own = k.OwnRunning || k.OwnRate
+		k.Own = k.OwnRunning || k.OwnRate || k.OwnBudget
 		k.Limit = KeyLimit{Running: new(keyLimit(x.MostAtOnce)), PerSecond: keyLimit(x.PerSecond)}
 		if ms := longPeriodMs(&a, i); ms != 0 {
 			k.Limit.PerSecond, k.Limit.Rate, k.Limit.RatePer = 0, k.Limit.PerSecond, time.Duration(ms)*time.Millisecond
+		}
+		if own.Budget != 0 {
+			k.Limit.Budget, k.Limit.BudgetPer = int(own.Budget), milliseconds(own.BudgetPeriodMs)
+		} else if own.OwnBudget {
+			k.Limit.Budget = NoKeyLimit
 		}
 		list = append(list, k)
 	}

@@ -93,7 +93,7 @@ func (c clientInternals) ChangeKey(
 			return nil, err
 		}
 	}
-	r.SetRunning, r.SetRate, r.PauseMs = r.Running != 0, r.Starts != 0, pauseMs
+	r.SetRunning, r.SetRate, r.SetBudget, r.PauseMs = r.Running != 0, r.Starts != 0, r.Budget != 0, pauseMs
 	return c.Owner.changeKey(ctx, r)
 }
 

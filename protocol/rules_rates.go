@@ -1,6 +1,7 @@
 package protocol
 
 import (
+	"fmt"
 	"strconv"
 	"strings"
 )
@@ -25,6 +26,22 @@ func (x *Rule) Period() *Rule {
 		return RuleNumbered(38)
 	case "key-budget":
 		return RuleNumbered(40)
+	}
+	return nil
+}
+
+// IsBudget reports whether x is the budget of the group or that of its keys.
+func (x *Rule) IsBudget() bool { return x.Flag == "budget" || x.Flag == "key-budget" }
+
+// CheckBudgetPeriods returns an error if r has a budget without its period. It is meant for the rules as a user
+// has written them: the default period of a second would let 60 times a limit per minute through.
+func (r GroupRules) CheckBudgetPeriods() error {
+	r = r.normalized()
+	for i := range Rules {
+		if x := &Rules[i]; x.IsBudget() && x.get(&r) != 0 && x.Period().get(&r) == 0 {
+			return fmt.Errorf("the %s of %d has no period: write it like %[2]d/m, or also set %s",
+				x.Flag, x.get(&r), x.Period().Flag)
+		}
 	}
 	return nil
 }

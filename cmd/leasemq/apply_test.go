@@ -85,6 +85,9 @@ func TestApplyTheDocumentedExample(t *testing.T) {
 
 // groupRuleSamples returns legal values of a rule as flags take them, including its special ones.
 func groupRuleSamples(x *protocol.Rule) []string {
+	if x.IsBudget() {
+		return []string{"7/m", "1/s", "-1"}
+	}
 	var samples []string
 	switch x.Unit {
 	case protocol.Word:

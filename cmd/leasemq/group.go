@@ -73,6 +73,9 @@ The values of --profile apply unless a worker states another.`
 		if handBack.rules&rules.Names() != 0 {
 			return usageError{errors.New("--hand-back names a rule that the command also sets")}
 		}
+		if err := named.CheckBudgetPeriods(); err != nil {
+			return usageError{err}
+		}
 		if err := bindings.check(c.Flags(), args[0]); err != nil {
 			return err
 		}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -24,21 +25,23 @@ import (
 func (a *app) groupKey() *cobra.Command {
 	var running int
 	var rate keyRate
+	var budget keyBudget
 	var pause, resume, keepPause, clear bool
 	var length time.Duration
 	c := &cobra.Command{
 		Use:   "key GROUP KEY",
 		Short: "Set or clear the limits of one order key, or pause it",
-		Long: `Sets limits for one order key of a group. They override the group's --max-per-key and
---max-key-rate, and apply at once; leased jobs continue. A limit that you omit stays as it is: the
-key's own, or else the group's. A rate without a period keeps the current period.
+		Long: `Sets limits for one order key of a group. They override the group's --max-per-key,
+--max-key-rate and --key-budget, and apply at once; leased jobs continue. A limit that you omit stays
+as it is: the key's own, or else the group's. A rate without a period keeps the current period.
 
---pause and --resume keep the key's limits. Setting or clearing a limit also ends a pause; add
+--pause and --resume keep the key's limits. --running, --rate and --clear also end a pause; add
 --keep-pause to set a limit without that. A pause with --for never shortens another pause, and the
 right consume suffices for up to 24 hours.
 
   leasemq group key billing customer-7 --running 20 --rate 5/s
   leasemq group key billing customer-7 --rate 100/m
+  leasemq group key billing customer-7 --budget 50000/m
   leasemq group key billing customer-7 --pause
   leasemq group key billing customer-7 --pause --for 30s
   leasemq group key billing customer-7 --resume
@@ -52,11 +55,11 @@ right consume suffices for up to 24 hours.
 	}
 	flags := c.Flags()
 	c.RunE = a.asks(func(ctx context.Context, c *client.Client, args []string) error {
-		change := keyChange{pauseMs: protocol.EndPause}
+		change := keyChange{budget: budget}
 		if pause {
 			change.pauseMs = protocol.PauseForever
-		} else if keepPause {
-			change.pauseMs = 0
+		} else if resume || !keepPause && (flags.Changed("running") || flags.Changed("rate")) {
+			change.pauseMs = protocol.EndPause
 		}
 		switch {
 		case !flags.Changed("running"):
@@ -90,13 +93,15 @@ right consume suffices for up to 24 hours.
 	c.Flags().IntVar(&running, "running", 0,
 		"maximum number of leased messages of the key; 0 pauses the key, -1 is no limit")
 	c.Flags().Var(&rate, "rate", "maximum number of deliveries of the key, such as 5/s or 100/m; -1 is no limit")
+	c.Flags().Var(&budget, "budget",
+		"maximum number of units that the key's jobs book, such as 50000/m; -1 is no limit")
 	c.Flags().BoolVar(&pause, "pause", false, "deliver no messages of the key until --resume")
 	durationVar(c.Flags(), &length, "for", 0, "with --pause, resume automatically after this time (default: never)")
 	c.Flags().BoolVar(&resume, "resume", false, "end the pause of the key, and keep its limits")
 	c.Flags().BoolVar(&keepPause, "keep-pause", false, "set the limits without ending a pause of the key")
 	c.Flags().BoolVar(&clear, "clear", false, "remove the key's limits and its pause, so that the group's limits apply again")
-	c.MarkFlagsOneRequired("running", "rate", "pause", "resume", "clear")
-	for _, other := range []string{"running", "rate", "pause", "resume"} {
+	c.MarkFlagsOneRequired("running", "rate", "budget", "pause", "resume", "clear")
+	for _, other := range []string{"running", "rate", "budget", "pause", "resume"} {
 		c.MarkFlagsMutuallyExclusive("clear", other)
 	}
 	c.MarkFlagsMutuallyExclusive("pause", "resume", "keep-pause")
@@ -117,6 +122,11 @@ type keyLine struct {
 	OwnRate            bool    `json:"own_max_rate"`
 	Pause              pauseMs `json:"pause_ms"`
 	MaxRunningUnpaused int     `json:"max_running_unpaused"`
+
+	Budget      int    `json:"budget"`
+	BudgetPerMs int64  `json:"budget_per_ms"`
+	OwnBudget   bool   `json:"own_budget"`
+	Booked      uint64 `json:"booked"`
 }
 
 func keyLineOf(k client.Key) keyLine {
@@ -125,6 +135,8 @@ func keyLineOf(k client.Key) keyLine {
 		Key: k.Key, Running: k.Running, Waiting: k.Waiting, Rate: rate.starts, RatePerMs: rate.per.Milliseconds(),
 		Own: k.Own || k.Paused, OwnRunning: k.OwnRunning, OwnRate: k.OwnRate,
 		Pause: pauseOf(k.Paused, k.PauseLeft), MaxRunningUnpaused: *k.Limit.Running,
+		Budget: cmp.Or(k.Limit.Budget, client.NoKeyLimit), BudgetPerMs: k.Limit.BudgetPer.Milliseconds(),
+		OwnBudget: k.OwnBudget, Booked: k.Booked,
 	}
 	if !k.Paused {
 		line.MaxRunning = *k.Limit.Running
@@ -134,15 +146,31 @@ func keyLineOf(k client.Key) keyLine {
 
 // limitOf says whose limits apply to the key.
 func (k keyLine) limitOf() string {
-	switch {
-	case k.OwnRunning && k.OwnRate:
+	if k.OwnRunning && k.OwnRate && (k.OwnBudget || k.Budget == client.NoKeyLimit) {
 		return "the key"
-	case k.OwnRunning:
-		return "the key (leased)"
-	case k.OwnRate:
-		return "the key (rate)"
 	}
-	return "the group"
+	var own []string
+	if k.OwnRunning {
+		own = append(own, "leased")
+	}
+	if k.OwnRate {
+		own = append(own, "rate")
+	}
+	if k.OwnBudget {
+		own = append(own, "budget")
+	}
+	if len(own) == 0 {
+		return "the group"
+	}
+	return "the key (" + strings.Join(own, ", ") + ")"
+}
+
+// budgetColumns formats the columns BUDGET and BOOKED.
+func (k keyLine) budgetColumns() string {
+	if k.Budget == client.NoKeyLimit {
+		return "-\t-"
+	}
+	return fmt.Sprintf("%s\t%d", protocol.TextOfBudget(uint32(k.Budget), uint32(k.BudgetPerMs)), k.Booked)
 }
 
 // state formats the column STATE.
@@ -163,7 +191,8 @@ func (a *app) groupKeys() *cobra.Command {
 		Long: `Lists every order key of a group that has its own limits or a pause, and the 100 other keys with the
 largest backlogs. BACKLOG counts a key's blocked messages and its next messages, which are ready if the
 key has room. In a fair group, it includes all its ready messages. LIMIT OF says which limits are the
-key's own. STATE appears if a key is paused.
+key's own. STATE appears if a key is paused. BUDGET and BOOKED appear if a key has a budget, and BOOKED
+is the number of units that count against it now.
 
 In JSON, -1 means no limit, or a pause without an end. During a pause, max_running is 0, and
 max_running_unpaused has the limit.`,
@@ -189,23 +218,28 @@ max_running_unpaused has the limit.`,
 				defer a.noteHeldKeys(ctx, c, args[0])
 			}
 			return a.print(lines, func(w io.Writer) {
+				showsBudget := slices.ContainsFunc(lines, func(k keyLine) bool { return k.Budget > 0 || k.OwnBudget })
 				showsState := slices.ContainsFunc(lines, func(k keyLine) bool { return k.Pause != 0 })
-				endLine := func(state string) {
+				endLine := func(budget, limitOf, state string) {
+					if showsBudget {
+						fmt.Fprint(w, "\t", budget)
+					}
+					fmt.Fprint(w, "\t", limitOf)
 					if showsState {
 						fmt.Fprint(w, "\t", state)
 					}
 					fmt.Fprintln(w)
 				}
-				fmt.Fprint(w, "KEY\tLEASED\tBACKLOG\tMAX LEASED\tMAX RATE\tLIMIT OF")
-				endLine("STATE")
+				fmt.Fprint(w, "KEY\tLEASED\tBACKLOG\tMAX LEASED\tMAX RATE")
+				endLine("BUDGET\tBOOKED", "LIMIT OF", "STATE")
 				for _, k := range lines {
 					rate := limitText(k.Rate)
 					if k.Rate > 0 {
 						rate = protocol.TextOfRate(uint32(k.Rate), uint32(k.RatePerMs))
 					}
-					fmt.Fprintf(w, "%s\t%d\t%d\t%s\t%s\t%s", cmp.Or(plaintext.Escape(k.Key), "(no key)"), k.Running,
-						k.Waiting, limitText(k.MaxRunningUnpaused), rate, k.limitOf())
-					endLine(k.state())
+					fmt.Fprintf(w, "%s\t%d\t%d\t%s\t%s", cmp.Or(plaintext.Escape(k.Key), "(no key)"), k.Running,
+						k.Waiting, limitText(k.MaxRunningUnpaused), rate)
+					endLine(k.budgetColumns(), k.limitOf(), k.state())
 				}
 			})
 		}),
@@ -236,10 +270,11 @@ func limitText(n int) string {
 	return strconv.Itoa(n)
 }
 
-// keyChange holds the limits that "group key" names. A nil limit stays as it is.
+// keyChange holds the limits that "group key" names. A limit that is nil or zero stays as it is.
 type keyChange struct {
 	running *int
 	rate    *keyRate
+	budget  keyBudget
 	pauseMs uint64 // as in protocol.ChangeLimitsRequest
 }
 
@@ -275,6 +310,37 @@ func (r *keyRate) Set(s string) error {
 	return nil
 }
 
+// keyBudget is a flag that takes the budget of a key.
+type keyBudget struct {
+	units int // or client.NoKeyLimit
+	per   time.Duration
+}
+
+func (b *keyBudget) Type() string { return "budget" }
+
+func (b *keyBudget) String() string {
+	if b.units <= 0 {
+		return strconv.Itoa(b.units)
+	}
+	return protocol.TextOfBudget(uint32(b.units), uint32(b.per.Milliseconds()))
+}
+
+func (b *keyBudget) Set(s string) error {
+	count, per, err := timetext.Rate(s)
+	if err != nil {
+		return err
+	}
+	switch units, err := strconv.Atoi(count); {
+	case err == nil && units == 0:
+		return errors.New("a budget of 0 would start no jobs: -1 is no limit, and --pause stops delivery")
+	case err != nil, units != client.NoKeyLimit && per == 0:
+		return errBudget
+	default:
+		*b = keyBudget{units, per}
+		return nil
+	}
+}
+
 // changeKeyLimit sets the named limits of a key, and pauses or resumes it.
 func (a *app) changeKeyLimit(ctx context.Context, c *client.Client, group, key string, change keyChange) error {
 	g, err := plumbing.ShowGroup(ctx, c, group)
@@ -289,7 +355,7 @@ func (a *app) changeKeyLimit(ctx context.Context, c *client.Client, group, key s
 	if i := slices.IndexFunc(keys, func(k client.Key) bool { return k.Key == key }); i >= 0 {
 		old = keys[i]
 	}
-	limit := client.KeyLimit{Running: change.running}
+	limit := client.KeyLimit{Running: change.running, Budget: change.budget.units, BudgetPer: change.budget.per}
 	if change.rate != nil {
 		per := time.Duration(g.Rules.KeyRatePerMs) * time.Millisecond
 		if old.OwnRate {
@@ -302,7 +368,7 @@ func (a *app) changeKeyLimit(ctx context.Context, c *client.Client, group, key s
 		return err
 	}
 
-	if old.Paused && change.pauseMs == protocol.EndPause && limit != (client.KeyLimit{}) {
+	if old.Paused && change.pauseMs == protocol.EndPause && (change.running != nil || change.rate != nil) {
 		a.note("leasemq: this ended the pause of the key")
 	}
 	isTimed := change.pauseMs != 0 && change.pauseMs < protocol.EndPause

@@ -150,7 +150,9 @@ func (f *ruleFlag) numberOrRate(s string) (typed string, n uint64, err error) {
 	}
 	if typed, n, err = f.number(s); errors.Is(err, strconv.ErrSyntax) {
 		err = errors.New("a whole number is needed")
-		if f.rule.Period() != nil {
+		if f.rule.IsBudget() {
+			err = errBudget
+		} else if f.rule.Period() != nil {
 			err = errRate
 		}
 	}
@@ -170,7 +172,10 @@ func (f *ruleFlag) setPeriod(rate *protocol.Rule, per time.Duration) error {
 	return err
 }
 
-var errRate = errors.New("a whole number is needed, or a rate such as 20/m")
+var (
+	errRate   = errors.New("a whole number is needed, or a rate such as 20/m")
+	errBudget = errors.New("a number of units with its period is needed, such as 90000/m, or -1 for no budget")
+)
 
 func twoPeriods(rate *protocol.Rule) error {
 	return fmt.Errorf("--%s and --%s name different periods", rate.Flag, rate.Period().Flag)
@@ -187,6 +192,9 @@ func (f *ruleFlag) number(s string) (typed string, n uint64, err error) {
 				"stops delivery")
 		case err == nil && n == 0 && f.rule.Flag == "max-running":
 			return "", 0, errors.New("a limit of 0 would start no jobs: -1 removes the limit, and leasemq group " +
+				"pause stops delivery")
+		case err == nil && n == 0 && f.rule.IsBudget():
+			return "", 0, errors.New("a budget of 0 would start no jobs: -1 removes the budget, and leasemq group " +
 				"pause stops delivery")
 		case err == nil && (n < 0 || uint64(n) >= most):
 			return "", 0, fmt.Errorf("1 to %d, or -1 for any number, are needed", most-1)
@@ -210,7 +218,9 @@ func newRuleFlags(flags *pflag.FlagSet) (all ruleFlags) {
 		if x.Unit == protocol.Count && x.Unlimited != 0 {
 			usage += ", -1 for any number"
 		}
-		if period := x.Period(); period != nil {
+		if x.IsBudget() {
+			usage += "; it needs its period, as in 90000/m"
+		} else if period := x.Period(); period != nil {
 			usage += "; 100/m also sets --" + period.Flag
 		}
 		byDefault := x.Default
@@ -218,7 +228,10 @@ func newRuleFlags(flags *pflag.FlagSet) (all ruleFlags) {
 			byDefault = x.Unlimited
 		}
 		f := &ruleFlag{rule: x}
-		flags.Var(f, x.Flag, fmt.Sprintf("%s (default %s)", usage, x.Text(byDefault)))
+		if x.Flag != "budget-per" && x.Flag != "key-budget-per" { // a budget must name its period
+			usage += fmt.Sprintf(" (default %s)", x.Text(byDefault))
+		}
+		flags.Var(f, x.Flag, usage)
 		if x.Unit == protocol.Switch {
 			flags.Lookup(x.Flag).NoOptDefVal = "true"
 		}
@@ -319,7 +332,13 @@ func (s *rulesShown) text(w io.Writer, sources plumbing.Sources) {
 			if x.Get(r) <= 1 {
 				continue
 			}
-		case "back-off-min", "back-off-max", "max-expiries", "max-session-losses", "rate-per", "key-rate-per":
+		case "budget", "key-budget":
+			if x.Get(r) == 0 {
+				continue
+			}
+			text = protocol.TextOfBudget(uint32(x.Get(r)), uint32(x.Period().Get(r)))
+		case "back-off-min", "back-off-max", "max-expiries", "max-session-losses", "rate-per", "key-rate-per",
+			"budget-per", "key-budget-per":
 			continue
 		}
 		fmt.Fprintf(w, "%s\t%s\n", label, text)
@@ -442,6 +461,8 @@ func (a *app) warnOfRules(ctx context.Context, c *client.Client, group string, a
 			a.note("leasemq: --move-within has no effect without --assigned")
 		case name == "rate-per" && g.Rules.MaxRate == 0:
 			a.note("leasemq: --rate-per has no effect without --max-rate")
+		case name == "budget-per" && g.Rules.Budget == 0, name == "key-budget-per" && g.Rules.KeyBudget == 0:
+			a.note("leasemq: --%s has no effect without --%s", name, strings.TrimSuffix(name, "-per"))
 		case name == "burst" && g.Rules.Burst > 1 && g.Rules.MaxRate == 0:
 			a.note("leasemq: --burst has no effect without --max-rate; the burst of each key is --key-burst")
 		case name == "key-burst" && g.Rules.KeyBurst > 1 && g.Rules.MaxKeyRate == 0:

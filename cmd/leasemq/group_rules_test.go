@@ -25,6 +25,8 @@ func TestEveryRuleIsAFlag(t *testing.T) {
 				typed, want = "true", true
 			case x.Unit == protocol.Word:
 				typed, want = x.Words[1], x.Words[1]
+			case x.IsBudget():
+				typed, want = "9/m", 9.0
 			case x.Unit == protocol.Count:
 				typed, want = "9", 9.0
 			case x.Unit == protocol.Moment:

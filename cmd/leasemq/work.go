@@ -268,7 +268,7 @@ func workRulesParser(defaultProfile string) work.ParseRules {
 		}
 		stated = heartbeats.complete(rules.rules())
 		all := profile.complete(stated)
-		return stated, cmp.Or(all.Validate(), all.CheckPeriods())
+		return stated, cmp.Or(all.Validate(), all.CheckPeriods(), stated.CheckBudgetPeriods())
 	}
 }
 

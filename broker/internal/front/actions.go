@@ -281,12 +281,18 @@ func limitOptions(r *protocol.ChangeLimitsRequest) string {
 	} else if r.Starts != 0 {
 		list = append(list, "--rate "+protocol.TextOfRate(r.Starts, r.PeriodMs))
 	}
+	impliesResume := len(list) > 0
+	if r.Budget == protocol.UnlimitedUnits {
+		list = append(list, "--budget -1")
+	} else if r.Budget != 0 {
+		list = append(list, "--budget "+protocol.TextOfBudget(r.Budget, r.BudgetPeriodMs))
+	}
 	switch {
 	case r.HasTimedPause():
 		list = append(list, "--pause --for "+protocol.TextOfMs(r.PauseMs))
 	case r.PauseMs == protocol.PauseForever:
 		list = append(list, "--pause")
-	case r.PauseMs == protocol.EndPause && len(list) == 0: // the other flags imply it
+	case r.PauseMs == protocol.EndPause && !impliesResume:
 		list = append(list, "--resume")
 	}
 	return strings.Join(list, " ")

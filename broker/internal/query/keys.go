@@ -10,6 +10,7 @@ import (
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/internal/state"
 	"github.com/leasemq/leasemq/internal/state/access"
+	"github.com/leasemq/leasemq/internal/state/bookings"
 	"github.com/leasemq/leasemq/internal/state/keytable"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -20,7 +21,7 @@ const (
 	// maxKeysBytes bounds the rows of LIST_KEYS, so that they fit a frame.
 	maxKeysBytes = protocol.MaxFrameBytes - 4096
 	// keyRowBytes bounds what one row adds to that answer, apart from its key.
-	keyRowBytes = 40
+	keyRowBytes = 57
 )
 
 // waitingKey is a key with blocked messages, and the location of one of them.
@@ -30,7 +31,7 @@ type waitingKey struct {
 	entry  consumequeue.Entry // zero unless the index had it in memory
 	hidden bool               // the user may not see the topic
 
-	override protocol.KeyOverride // zero unless the key has a limit of its own or a pause
+	override protocol.KeyOverride // zero unless the key has a limit of its own, a pause or a budget
 }
 
 // listKeys answers with the keys that have their own limits and those with the most blocked messages. The state has
@@ -51,7 +52,9 @@ func (qs *Queries) listKeys(o *request.Request, r *protocol.NameRequest) {
 	user, version := o.User, o.Version
 	o.Lookup(&qs.FindWorkers, func() (protocol.Body, error) {
 		a := qs.keysOf(g.ID, names, user)
-		if version < 3 || !slices.ContainsFunc(a.Rows, func(k protocol.KeyRow) bool { return k.Own }) {
+		needsOverrides := slices.ContainsFunc(a.Rows, func(k protocol.KeyRow) bool { return k.Own }) ||
+			slices.ContainsFunc(a.Overrides, func(k protocol.KeyOverride) bool { return k.Budget != 0 })
+		if version < 3 || !needsOverrides {
 			a.Overrides = nil
 			if !slices.ContainsFunc(a.PeriodsMs, protocol.IsLongPeriod) {
 				a.PeriodsMs = nil
@@ -122,8 +125,11 @@ func (qs *Queries) keysOf(group uint32, names map[uint64]string, user *access.Us
 		own[i].Limit = qs.State.Leases.Keys.LimitOf(group, own[i].Hash)
 		own[i].override = qs.overrideOf(group, own[i].Hash, names[own[i].Hash])
 	}
-	qs.Unlock()
 	list := append(own, others...)
+	for i := range list {
+		qs.addBudget(&list[i].override, bookings.ID{Group: group, Key: list[i].Hash})
+	}
+	qs.Unlock()
 	slices.SortStableFunc(list, byWaiting)
 	bytes := 0
 	for i := range list {
@@ -157,7 +163,16 @@ func (qs *Queries) overrideOf(group uint32, hash uint64, key string) protocol.Ke
 	own := qs.State.Leases.Keys.OwnLimitOf(group, key)
 	return protocol.KeyOverride{
 		OwnRunning: own.Running != 0, OwnRate: own.Starts != 0, PauseMs: qs.KeyPauseLeft(own.PauseEndMs),
-		MostAtOnce: qs.State.Leases.Keys.RunningAfterPause(group, hash),
+		MostAtOnce: qs.State.Leases.Keys.RunningAfterPause(group, hash), OwnBudget: own.Budget.IsSet(),
+	}
+}
+
+// addBudget adds the budget of a key to x, and how much of it is booked.
+func (qs *Queries) addBudget(x *protocol.KeyOverride, key bookings.ID) {
+	keys := qs.State.Leases.Keys
+	if budget := keys.BudgetOf(key.Group, key.Key); budget.IsSet() {
+		x.Budget, x.BudgetPeriodMs = budget.Units, budget.PeriodMs
+		x.Booked = keys.Bookings.UsageOf(key, qs.Lease.Now()).Units
 	}
 }
 

@@ -203,6 +203,7 @@ func (p *parser) readGroup(n node) group {
 			return p.setGroupRule(&g.rules, x, text)
 		})
 	}
+	numMistakes := len(p.mistakes)
 	p.readKeys(n, known)
 	for _, x := range groupRules() {
 		per := periods[x]
@@ -214,6 +215,9 @@ func (p *parser) readGroup(n node) group {
 		} else if err := p.setGroupRule(&g.rules, x.Period(), per.String()); err != nil {
 			p.add(n.Line, "group %s: the period of %s is invalid: %s", g.name, x.Flag, reason(err))
 		}
+	}
+	if err := g.rules.CheckBudgetPeriods(); err != nil && len(p.mistakes) == numMistakes {
+		p.add(n.Line, "group %s: %s", g.name, reason(err))
 	}
 	if heartbeats != nil {
 		g.rules = heartbeats.Complete(g.rules)

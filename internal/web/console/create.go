@@ -79,7 +79,9 @@ func groupField(x *protocol.Rule) field {
 		byDefault = x.Unlimited
 	}
 	f := newField(x.Flag, x.Name, x.Meaning, x.Text(byDefault), x.Unit, x.Words)
-	if x.Period() != nil {
+	if x.IsBudget() {
+		f.Hint += "; write it with its period, such as 90000/m"
+	} else if x.Period() != nil {
 		f.Hint += "; 20/m also sets that period"
 	}
 	return f
@@ -195,6 +197,9 @@ func createGroup(ctx context.Context, broker *client.Client, q url.Values) (any,
 			return nil, err
 		}
 	}
+	if err := rules.CheckBudgetPeriods(); err != nil {
+		return nil, badRequest{err}
+	}
 	if topic != "" { // a misspelled topic must not leave a group behind
 		if _, err := broker.Backlog(ctx, client.BacklogFilter{Topic: topic}); err != nil {
 			return nil, err
@@ -226,7 +231,7 @@ func readRule(x *protocol.Rule, q url.Values, rules *protocol.GroupRules) error 
 		return err
 	}
 	// The broker would silently replace 0 with the default.
-	if !x.Set(rules, value) || value == 0 && x.Default != 0 {
+	if !x.Set(rules, value) || value == 0 && (x.Default != 0 || x.Unlimited != 0 && x.Unit == protocol.Count) {
 		return badRequest{fmt.Errorf("%s cannot be %s", x.Name, text)}
 	}
 	return nil
