@@ -261,9 +261,9 @@ def test_the_binary_gets_tls_and_the_login_but_not_in_its_command_line(broker, t
     flags = ["--tls-listen", "127.0.0.1:0", "--tls-cert", "broker.crt", "--tls-key", "broker.key"]
     flags += ["--tls-client-ca", "ca.crt", "--tls-client-cert", "optional"]
     with Broker(flags=flags, timeout=PATIENCE) as secure:
+        (addr,) = wait_for(lambda: set(re.findall(r"127\.0\.0\.1:\d+", secure.log)) - {secure.addr}, "the TLS port")
         create_group(secure)
         secure.run("user", "add", "ada", "--yes", "--password-file", "-", input="secret")
-        (addr,) = wait_for(lambda: set(re.findall(r"127\.0\.0\.1:\d+", secure.log)) - {secure.addr}, "the TLS port")
         (tmp_path / "spy").write_text(f'#!/bin/sh\necho "$@" >>lines\nexec "{secure.env["LEASEMQ_BINARY"]}" "$@"\n')
         (tmp_path / "spy").chmod(0o700)
         monkeypatch.setenv("LEASEMQ_BINARY", str(tmp_path / "spy"))

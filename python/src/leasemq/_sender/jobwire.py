@@ -25,6 +25,7 @@ _WAIT_TAIL = struct.Struct("<I?QI")
 _WAIT_HEAD = struct.Struct("<BBB?16sQIQI")
 _WAIT_DETAILS = struct.Struct("<?BQI")
 PAUSE_HEAD = struct.Struct("<14xQ")  # a CHANGE_LIMITS request that sets no limit
+_PAUSE_TAIL = struct.Struct("<?9x")  # whether it pauses the whole group, and no budget
 _CANCEL_HEAD = struct.Struct("<B16s10xQ")
 _OPEN_STATES: dict[int, JobState] = {1: "delayed", 2: "ready", 3: "blocked", 4: "leased", 5: "retrying", 7: "suspended"}
 _ENDINGS: dict[int, JobState] = {1: "done", 2: "cancelled", 3: "dead", 4: "dropped", 5: "skipped"}
@@ -179,7 +180,7 @@ def parse_cancel(body: bytes) -> CancelAnswer:
 
 def pause_request(group: str, key: bytes, pause_ms: int) -> bytes:
     """An empty key pauses the whole group."""
-    return PAUSE_HEAD.pack(pause_ms) + short(group.encode()) + short(key) + bytes([not key])
+    return PAUSE_HEAD.pack(pause_ms) + short(group.encode()) + short(key) + _PAUSE_TAIL.pack(not key)
 
 
 def recall_request(job: JobRef) -> bytes:
