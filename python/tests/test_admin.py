@@ -113,10 +113,12 @@ def test_the_limits_and_the_pause_of_a_key_are_independent(admin, broker):
     assert HOUR_MS < state()[-1] <= 2 * HOUR_MS
     admin.pause_key("g", "k", duration="forever")
     admin.set_key_limits("g", "k", running=5, rate="7/s")
+    admin.set_key_limits("g", "k", budget="90000/m")
+    assert (keys(broker)["k"]["budget"], keys(broker)["k"]["budget_per_ms"]) == (90_000, 60_000)
     assert state() == (5, 7, 1000, NO_END)
     admin.resume_key("g", "k")
-    admin.set_key_limits("g", "k", rate=-1)
-    assert state() == (5, -1, 1000, 0)
+    admin.set_key_limits("g", "k", rate=-1, budget=-1)
+    assert (*state(), keys(broker)["k"]["budget"]) == (5, -1, 1000, 0, -1)
     admin.clear_key_limits("g", "k")
     assert keys(broker) == {}
 

@@ -84,11 +84,18 @@ class Admin:
     resume_key, aresume_key = blocking(_resume_key), awaitable(_resume_key)
 
     def _set_key_limits(
-        self, group: str, key: str, *, running: int | None = None, rate: str | Literal[-1] | None = None
+        self,
+        group: str,
+        key: str,
+        *,
+        running: int | None = None,
+        rate: str | Literal[-1] | None = None,
+        budget: str | Literal[-1] | None = None,
     ) -> Operation[None]:
         """Sets limits of one order key, which override its group's. An omitted limit stays as it is, as does a pause.
 
-        ``running`` is the maximum number of leased jobs, and ``rate`` that of starts, as in "100/m". -1 means no limit.
+        ``running`` is the maximum number of leased jobs, ``rate`` that of starts, as in "100/m", and ``budget`` that of
+        booked units, as in "90000/m". -1 means no limit.
         """
         flags = {}
         if running is not None:
@@ -97,6 +104,8 @@ class Admin:
             flags["running"] = str(running)
         if rate is not None:
             flags["rate"] = _rate("rate", rate)
+        if budget is not None:
+            flags["budget"] = _rate("budget", budget)
         if not flags:
             raise TypeError("set_key_limits needs a limit; clear_key_limits removes the limits")
         command = Command("group key", _group_and_key(group, key), flags | {"keep-pause": "true"})
@@ -253,7 +262,7 @@ def _duration(name: str, duration: Duration) -> str:
 
 
 def _rate(name: str, rate: str | int) -> str:
-    """Requires the period, because the command would keep an earlier one."""
+    """Requires the period, because the command would otherwise choose one."""
     if rate not in (-1, "-1") and not (isinstance(rate, str) and "/" in rate):
         raise ValueError(f'{name} must be a text with a period, such as "100/m", or -1 for no limit, not {rate!r}')
     return str(rate)
