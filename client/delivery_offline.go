@@ -23,10 +23,12 @@ type offlineLease struct {
 	earlier     []Attempt
 	maxFailures int // the limit of the group that tasktest imitates, or 0
 	steps       offlineSteps
+	rules       GroupOptions // only its budgets apply
 
 	mu         sync.Mutex
 	checkpoint []byte
 	progress   string
+	bookings   []clienthook.Booking
 }
 
 // offlineSteps keeps the steps of a job in memory.
@@ -74,6 +76,33 @@ func (l *offlineLease) noteProgress(note string) {
 		defer l.mu.Unlock()
 		l.progress = reasonText(note)
 	}
+}
+
+// book grants at once every booking that a broker would grant sooner or later.
+func (l *offlineLease) book(orderKey string, units int) (*Booking, error) {
+	if l == nil {
+		return new(Booking), nil
+	}
+	budget, per, isOfKey := l.rules.Budget, l.rules.BudgetPer, false
+	if most := l.rules.KeyBudget; orderKey != "" && most > 0 && units > most {
+		budget, per, isOfKey = most, l.rules.KeyBudgetPer, true
+	}
+	if budget > 0 && units > budget {
+		text := protocol.TextOfTooLargeBooking(uint32(units), uint32(budget), uint32(per.Milliseconds()), isOfKey)
+		return nil, &StatusError{
+			Op: Op(protocol.OpBook), Status: StatusLimitExceeded, Message: text, Detail: uint64(budget),
+			cause: ErrBookingTooLarge,
+		}
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	i := len(l.bookings)
+	l.bookings = append(l.bookings, clienthook.Booking{Units: units, Used: units})
+	return &Booking{apply: func(_ context.Context, used int) {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.bookings[i].Used = used
+	}}, nil
 }
 
 // encodeOffline returns the payload that a producer would send to a broker with the default limits.
@@ -169,7 +198,7 @@ func (d *Delivery) offlineReport(o *outcome, panicked bool) clienthook.Report {
 	}
 	d.offline.mu.Lock()
 	defer d.offline.mu.Unlock()
-	r.Checkpoint, r.Progress = d.offline.checkpoint, d.offline.progress
+	r.Checkpoint, r.Progress, r.Bookings = d.offline.checkpoint, d.offline.progress, slices.Clone(d.offline.bookings)
 	return r
 }
 

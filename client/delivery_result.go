@@ -28,7 +28,8 @@ type reply struct {
 	produced int    // the length of output, plus the bytes that Emit has refused
 	forced   error  // see Delivery.forceOutcome
 
-	steps stepOutputs
+	steps    stepOutputs
+	bookings bookingGrants // it has a lock of its own
 
 	bodyHash        *[16]byte                // set by Delivery.borrowBody, or nil
 	isLastTry       func() (isLast, ok bool) // see deliveryInternals.FollowLastTries

@@ -221,6 +221,14 @@ func (d deliveryInternals) HoldKey(ctx context.Context, length time.Duration) (t
 	return d.Owner.holdKey(ctx, length)
 }
 
+// Book is Delivery.Book within the function of a step, or outside steps if step is empty.
+func (d deliveryInternals) Book(ctx context.Context, step string, units int) (*Booking, error) {
+	return d.Owner.book(ctx, step, units)
+}
+
+// StateBudgets makes a delivery of DeliverOffline refuse a booking that exceeds a whole budget of rules.
+func (d deliveryInternals) StateBudgets(rules GroupOptions) { d.Owner.offline.rules = rules }
+
 // The remaining operations need no owner, so they work with a nil one.
 
 // RetryDelay returns the delay of RetryAfter in a handler's error, or 0.

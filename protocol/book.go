@@ -1,5 +1,7 @@
 package protocol
 
+import "fmt"
+
 // UnlimitedUnits removes a budget in UPDATE_GROUP, where it is never stored. In CHANGE_LIMITS, it exempts a key from
 // the budget that its group gives to each key.
 const UnlimitedUnits uint32 = 1<<32 - 1
@@ -23,6 +25,16 @@ func (m *BookRequest) Validate() error {
 		return invalid(1, "a booking of 0 units")
 	}
 	return nil
+}
+
+// TextOfTooLargeBooking explains the refusal of a booking that exceeds the whole budget of a group or of a key.
+func TextOfTooLargeBooking(units, budget, perMs uint32, isOfKey bool) string {
+	owner := "group"
+	if isOfKey {
+		owner = "order key"
+	}
+	return fmt.Sprintf("a booking of %d units exceeds the whole budget of the job's %s, which is %s",
+		units, owner, TextOfBudget(budget, perMs))
 }
 
 // BookAnswer says that the units are booked, or when to ask again.

@@ -58,6 +58,14 @@ type Report struct {
 	Output     []byte // what the handler passed to Delivery.Emit
 	Checkpoint []byte // the last checkpoint of this attempt or an earlier one
 	Progress   string // the last note of Delivery.Progress
+
+	Bookings []Booking // what this attempt has booked, in order
+}
+
+// Booking is a call of Delivery.Book that has succeeded. In a test, that call never waits.
+type Booking struct {
+	Units int
+	Used  int // the argument of client.Booking.Correct, or else Units
 }
 
 // Run makes the first attempt at m, and reports how it ended. It stops the test if a broker would refuse m, and logs the
@@ -97,6 +105,9 @@ func newReport(x clienthook.Report) Report {
 		Result: x.Result, HasResult: x.HasResult, ResultLost: x.ResultLost,
 		Output: x.Output, Checkpoint: x.Checkpoint, Progress: x.Progress,
 	}
+	for _, b := range x.Bookings {
+		r.Bookings = append(r.Bookings, Booking(b))
+	}
 	if r.Outcome == client.OutcomeFailed || r.Outcome == client.OutcomeRejected {
 		r.Reason, r.Traceback = x.Reason, x.Traceback
 	}
@@ -128,6 +139,8 @@ type Job struct {
 	ID           client.MessageID // different for each job
 	Topic, Group string           // default: "test"
 	BornAt       time.Time
+	// Rules are those of the group. Only their budgets apply: a booking that exceeds a whole one fails.
+	Rules client.GroupOptions
 
 	Attempts   int // the number of deliveries so far
 	Failures   int
@@ -167,6 +180,7 @@ func (idleChildren) Cancel(client.MessageID)                     {}
 // delivery returns the delivery for the job's next attempt. It does not change the job.
 func (j *Job) delivery(steps *memsteps.Store) *client.Delivery {
 	d := deliver(j.payload, j.Group, j.history, steps)
+	clienthook.Of(d).StateBudgets(j.Rules)
 	d.HasSteps = steps.HasSteps()
 	d.ID, d.Topic, d.Offset, d.BornAt = j.ID, j.Topic, j.offset, j.BornAt
 	d.Attempt, d.Failures, d.Checkpoint, d.Token = j.Attempts+1, j.Failures, slices.Clone(j.Checkpoint), serial.Add(1)

@@ -45,9 +45,6 @@ func deliveries(ctx context.Context) []*client.Delivery {
 	return clienthook.Of[*client.Delivery](nil).OfHandler(ctx)
 }
 
-// runningKey is the key of the step's name in the context of its function.
-type runningKey struct{}
-
 // begin waits until a step with a name may begin. Unless it returns an error, the caller must call End.
 func begin(ctx context.Context, name string) (*attempt.Call, error) {
 	caller := markedCaller()
@@ -63,7 +60,7 @@ func begin(ctx context.Context, name string) (*attempt.Call, error) {
 		return nil, err
 	case a.Panicked() != nil: // a deferred call still has the function that has panicked on its stack
 		return nil, a.Panicked()
-	case ctx.Value(runningKey{}) != nil || caller == callFunctionName:
+	case ctx.Value(clienthook.RunningStep{}) != nil || caller == callFunctionName:
 		return nil, a.Reject("step %q is inside the function of another step: call it before or after that step", name)
 	case caller == callBranchName && a == a.Root:
 		return nil, a.Reject("step %q is in a branch of step.Parallel, but does not use the context that the branch has received", name)
@@ -180,7 +177,7 @@ func runAndSave[T any](ctx context.Context, a *attempt.Call, name string, f func
 	var value T
 	try := attempt.FailedTry{SavesFailure: true, Retries: s.retries, HadNoTime: ctx.Err() == context.DeadlineExceeded}
 	wasCancelled := a.RunFunction(s.retries, func(ctx context.Context) {
-		ctx, began := context.WithValue(ctx, runningKey{}, name), time.Now()
+		ctx, began := context.WithValue(ctx, clienthook.RunningStep{}, name), time.Now()
 		call := func() { callMarked(a.Mark(), func() { value, try.Err = f(ctx) }) }
 		if s.timeout > 0 {
 			var release context.CancelFunc
@@ -236,7 +233,7 @@ func Do(ctx context.Context, name string, f func(context.Context) error) error {
 //
 // Outside a job and in a batch handler, Key returns a random key.
 func Key(ctx context.Context) string {
-	name, _ := ctx.Value(runningKey{}).(string)
+	name, _ := ctx.Value(clienthook.RunningStep{}).(string)
 	if a := attempt.FromContext(ctx); a != nil && name != "" {
 		return a.Key(name)
 	}

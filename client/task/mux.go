@@ -91,8 +91,8 @@ func (t *declaration) warnIfUndecodable(what string, of reflect.Type) {
 type deliveryKey struct{}
 
 // Delivery returns the delivery of the job whose function got ctx, for its id, attempt, fencing token, progress,
-// checkpoint and output. For any other context it returns an empty delivery whose methods work, so the function can also
-// be called directly.
+// checkpoint, output and bookings. For any other context it returns an empty delivery whose methods work, so the
+// function can also be called directly.
 func Delivery(ctx context.Context) *client.Delivery {
 	if d, ok := ctx.Value(deliveryKey{}).(*client.Delivery); ok {
 		return d

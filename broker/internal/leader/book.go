@@ -1,8 +1,6 @@
 package leader
 
 import (
-	"fmt"
-
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
@@ -78,13 +76,8 @@ func checkBookingSize(table *bookings.Table, r *bookings.Request) error {
 	if !isTooLarge {
 		return nil
 	}
-	owner := "group"
-	if id.Key != 0 {
-		owner = "order key"
-	}
 	return request.Refusal(protocol.LimitExceeded, uint64(budget.Units),
-		fmt.Sprintf("a booking of %d units exceeds the whole budget of the job's %s, which is %s",
-			r.Units, owner, protocol.TextOfBudget(budget.Units, budget.PeriodMs)))
+		protocol.TextOfTooLargeBooking(r.Units, budget.Units, budget.PeriodMs, id.Key != 0))
 }
 
 // correctBooking decides a CORRECT_BOOKING.

@@ -20,12 +20,13 @@ func (q *Queue) runWithRestarts(ctx context.Context, e *entry) clienttest.Report
 		clienthook.Of(d).StepSupport().Restarts = !q.NoRestarts && e.restarts < maxRestarts
 		return q.handler()(ctx, d)
 	}
+	var bookings []clienttest.Booking
 	for number, progress := e.stored.Attempts, ""; ; e.restarts++ {
 		r := clienthook.Of(e.stored).Run(ctx, h, e.steps, q.maxFailures(e.stored.Topic))
-		r.Progress = cmp.Or(r.Progress, progress)
+		r.Progress, r.Bookings = cmp.Or(r.Progress, progress), append(bookings, r.Bookings...)
 		if !errors.Is(r.Err, attempt.ErrRestart) || q.snapshot(e).State == cancelled {
 			return r
 		}
-		e.stored.Attempts, progress = number, r.Progress
+		e.stored.Attempts, progress, bookings = number, r.Progress, r.Bookings
 	}
 }

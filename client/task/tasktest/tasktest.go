@@ -16,7 +16,8 @@
 // the function of a step assigns. Sleeps and time-outs end only in [Queue.DrainDelayed] and [Queue.Wait].
 //
 // A Queue is not a broker. It ignores priorities, order keys, rates, start deadlines and schedules, its leases never end,
-// and it remembers a unique key for the whole test, unless [task.UniqueUntil] frees it.
+// and it remembers a unique key for the whole test, unless [task.UniqueUntil] frees it. A booking never waits, and the
+// reports in [Job.Attempts] list it.
 package tasktest
 
 import (
@@ -63,7 +64,7 @@ type Queue struct {
 	// a step's function are always allowed.
 	AllowFailures bool
 	// Rules are the group rules that the worker states. They only decide whether a child inherits its parent's
-	// order key. Set them before the first send.
+	// order key, and whether a booking exceeds a whole budget. Set them before the first send.
 	Rules client.GroupOptions
 
 	// NoRestarts keeps a job from starting again after step.Run, step.Try or step.Do has saved a value. Such a restart uses no
@@ -151,11 +152,11 @@ func (q *Queue) store(m *client.Message) (client.SendResult, error) {
 	if err != nil {
 		return client.SendResult{Err: err}, err
 	}
-	stored.Group = stored.Topic
+	stored.Group, stored.Rules = stored.Topic, q.Rules
 	e := &entry{Job: Job{ID: stored.ID, Task: m.Tag, Body: slices.Clone(m.Body), State: ready}, stored: stored}
 	e.steps = memsteps.New(&q.clock, children{q})
 	e.steps.Priority = m.Priority
-	if r := &q.Rules; !r.Ordered && (r.Fair || r.MaxPerKey > 0 || r.MaxKeyRate > 0) {
+	if r := &q.Rules; !r.Ordered && (r.Fair || r.MaxPerKey > 0 || r.MaxKeyRate > 0 || r.KeyBudget > 0) {
 		e.steps.Topic, e.steps.OrderKey = m.Topic, m.OrderKey
 	}
 	if m.Delay > 0 || m.DelayLevel > 0 || m.DeliverAt.After(time.Now()) {

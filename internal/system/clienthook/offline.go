@@ -14,4 +14,5 @@ type Report struct {
 	Result, Output, Checkpoint []byte
 	HasResult, HasNewStep      bool
 	ResultLost, Progress       string
+	Bookings                   []Booking
 }
