@@ -113,14 +113,26 @@ func TestAKillWithAFullSocketLeavesAWill(t *testing.T) {
 	own, peer := connect(t)
 	const frameBytes = 64
 	revocation, will := bytes.Repeat(revocation, frameBytes), bytes.Repeat(will, frameBytes)
-	err := own.Deposit(own, will)
-	for err == nil || err == ErrNotHeld { // the peer does not read, so a call blocks in the end
-		own.SetWriteDeadline(time.Now().Add(100 * time.Millisecond))
-		err = own.Replace(own, revocation, will)
-	}
-	if !errors.Is(err, os.ErrDeadlineExceeded) {
+	if err := own.Deposit(own, will); err != nil && err != ErrNotHeld {
 		t.Fatal(err)
 	}
+	// The peer does not read, so a call blocks in the end. A pause of this process also exceeds the deadline, so only
+	// the kernel can tell that the socket is full.
+	testwait.Until(t, "a call that blocks on a full socket", func() (isBlocked bool) {
+		var err error
+		for err == nil {
+			own.SetWriteDeadline(time.Now().Add(100 * time.Millisecond))
+			err = own.Replace(own, revocation, will)
+		}
+		if !errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Fatal(err)
+		}
+		own.control(func(fd int) error {
+			isBlocked = isFull(fd)
+			return nil
+		})
+		return isBlocked
+	})
 	own.Close()
 	if got, err := io.ReadAll(peer); !bytes.HasSuffix(got, will) {
 		t.Errorf("the last of %d frames is not a will; %v", len(got)/frameBytes, err)
