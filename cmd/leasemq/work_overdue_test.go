@@ -25,8 +25,13 @@ type overdueTest struct {
 
 func newOverdueTest(w *workTest, stopped client.Message, flags ...string) *overdueTest {
 	w.Helper()
+	return newOverdueTestOf(overdueScript, w, stopped, flags...)
+}
+
+func newOverdueTestOf(script string, w *workTest, stopped client.Message, flags ...string) *overdueTest {
+	w.Helper()
 	o := &overdueTest{workTest: w, bystander: w.sendText("bystander")}
-	o.worker = w.start(overdueScript, append([]string{"--persistent", "--kill-after", "100ms"}, flags...)...)
+	o.worker = w.start(script, append([]string{"--persistent", "--kill-after", "100ms"}, flags...)...)
 	w.awaitLines("lines", 1)
 	o.stopped = w.send(stopped)
 	if w.awaitLines("lines", 2); stopped.Tag != "slow" {
@@ -141,16 +146,13 @@ func TestWorkHoldsTheKeyOfAnOverdueJobBeyondItsLease(t *testing.T) {
 	w.await("the next job of the key", func() bool { return strings.Contains(w.file("other")+w.file("lines"), "next") })
 }
 
-// An overdue job that blocks an event loop makes the other jobs exceed their timeouts too.
+// An overdue job that blocks an event loop makes the other jobs exceed their timeouts too. The timeout here is that of
+// a step, because the test decides when a step begins.
 func TestWorkDoesNotChargeATimeoutBehindAnOverdueJob(t *testing.T) {
 	t.Parallel()
-	w := newWorkTest(t)
-	blocked, cancelled := w.send(client.Message{Tag: "slow"}), w.sendText("blocks")
-	w.start(strings.Replace(overdueScript, `"slow":500`, `"slow":3000`, 1), "--persistent", "--kill-after", "100ms")
-	w.awaitLines("lines", 2)
-	at(t, w.broker, "", "message", "cancel", cancelled.ID.String())
-	if lines := w.awaitLines("lines", 5); !strings.Contains(lines[3], "interrupt") {
-		t.Skipf("the machine was too slow to cancel one job before the timeout of the other: %q", lines)
-	}
-	(&overdueTest{workTest: w}).wantRunAgain(blocked, 0)
+	script := strings.Replace(overdueScript, `"concurrency":3`, `"concurrency":3,"steps":true,"step_recovery":true`, 1)
+	o := newOverdueTestOf(script, newWorkTest(t), client.Message{})
+	o.answer(`{"type":"step","job":1,"request":1,"op":"begin","name":"blocked","saves_failure":true,"timeout_ms":1}`)
+	o.wantRunAgain(o.bystander, 0)
+	o.await("the timeout in the log", func() bool { return strings.Contains(o.worker.stderr(), "exceeded its timeout") })
 }
