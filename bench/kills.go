@@ -5,12 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"math/rand/v2"
 	"net"
+	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -29,14 +28,8 @@ const (
 	killLane = "kill_to_start"
 	// maxCuts bounds the number of worker processes that run at once.
 	maxCuts = 100
-	// calmTime is the least time for which workers run undisturbed, so that a new worker's pop has reached the broker.
-	calmTime = 200 * time.Millisecond
 	// jobsTimeout is the session timeout of the workers' group, as in the profile "jobs".
 	jobsTimeout = 30 * time.Second
-	// killsPatience bounds each wait. It allows for a hand-over that takes a whole session timeout.
-	killsPatience = 2 * jobsTimeout
-	// killsPoll is how often a wait checks its condition.
-	killsPoll = 20 * time.Millisecond
 )
 
 func (*killsWorkload) About() About {
@@ -96,26 +89,6 @@ func (w *killsWorkload) check(run *Run) error {
 	return nil
 }
 
-// kills is the state of one run of killsWorkload. Its topic has the name of its group.
-type kills struct {
-	*killsWorkload
-	run      *Run
-	admin    *client.Client
-	producer *client.Producer
-
-	workers    []*jobWorker // the processes that should be running
-	numWorkers int          // the processes that were ever started
-	numJobs    uint64       // the jobs that were sent
-	lacksWill  bool         // a worker had no will
-}
-
-// jobWorker is a process of Setup.Worker. Its name is its consumer id.
-type jobWorker struct {
-	*WorkerChild
-	hold   io.Closer       // until it is closed, the worker finishes no job
-	stderr strings.Builder // may be read once the process has ended
-}
-
 func (w *killsWorkload) Run(ctx context.Context, run *Run) error {
 	if err := w.check(run); err != nil {
 		return &SettingError{err}
@@ -132,14 +105,13 @@ func (w *killsWorkload) Run(ctx context.Context, run *Run) error {
 	if err := admin.CreateGroupWith(ctx, run.Group, client.GroupOptions{Profile: "jobs", SessionTimeout: jobsTimeout}); err != nil {
 		return fmt.Errorf("bench: group %s: %w", run.Group, err)
 	}
-	k := &kills{killsWorkload: w, run: run, admin: admin, producer: admin.Producer(client.ProducerOptions{}), lacksWill: w.grace > 0}
-	defer func() {
-		for _, worker := range k.workers {
-			worker.Kill()
-		}
-	}()
+	crew := &Crew{
+		Client: admin, Group: run.Group, Handlers: 1, Command: w.command(run), LacksWill: w.grace > 0,
+		Body: func(n uint64) []byte { return noise(run.Size, n) },
+	}
+	defer crew.Close()
 	if w.cuts > 0 {
-		if err := k.cut(ctx); err != nil {
+		if err := w.cut(ctx, run, crew); err != nil {
 			return err
 		}
 	}
@@ -147,96 +119,62 @@ func (w *killsWorkload) Run(ctx context.Context, run *Run) error {
 	run.Messages = uint64(w.kills) // for the estimate of the time left
 	run.Begin(0)
 	for range w.kills {
-		if err := k.kill(ctx, record); err != nil {
+		moved, err := crew.HandOver(ctx, syscall.SIGKILL)
+		if err != nil {
 			return err
 		}
+		record.Record(moved.At, moved.First, 1)
+		if err := crew.Finish(ctx); err != nil {
+			return err
+		}
+	}
+	if crew.LacksWill && w.grace == 0 {
+		run.Note("the broker reports no will for the workers; a will needs Linux")
 	}
 	return nil
 }
 
-// kill measures one hand-over. Both workers are new, because the broker treats a worker differently if it dies soon after
-// taking over a job.
-func (k *kills) kill(ctx context.Context, record *Recorder) error {
-	victim, err := k.startBusy(ctx)
-	if err != nil {
-		return err
+// command returns the Crew.Command of a run.
+func (w *killsWorkload) command(run *Run) func(string) (*exec.Cmd, error) {
+	return func(name string) (*exec.Cmd, error) {
+		flags := []string{"--addr", run.Target.Addr, "--group", run.Group, "--consumer", name}
+		if run.Embedded && run.TLS != nil {
+			flags = append(flags, "--ca", filepath.Join(run.dir, authorityFile), "--server-name", childHost)
+		}
+		return run.workerCommand(append(flags, "--close-grace", w.grace.String()))
 	}
-	successor, err := k.startIdle(ctx)
-	if err != nil {
-		return err
-	}
-	k.workers = []*jobWorker{successor}
-	killed := time.Now()
-	if err := victim.Kill(); err != nil {
-		return err
-	}
-	started, err := k.awaitStart(ctx, successor)
-	if err != nil {
-		return err
-	}
-	if started.Before(killed) {
-		return errors.New("bench: a job moved to another worker before its worker was killed")
-	}
-	record.Record(killed, started.Sub(killed), 1)
-	return k.finishJobs(ctx)
 }
 
-// cut disconnects busy workers for a while, and counts the jobs that start again, whether on the same worker or another.
-func (k *kills) cut(ctx context.Context) error {
-	if k.run.progress != nil {
-		fmt.Fprintf(k.run.progress, "cutting the connections of %s for %v\n", plural(k.cuts, "worker"), k.cutFor)
+// cut disconnects busy workers for a while, and counts the jobs that start again.
+func (w *killsWorkload) cut(ctx context.Context, run *Run, crew *Crew) error {
+	if run.progress != nil {
+		fmt.Fprintf(run.progress, "cutting the connections of %s for %v\n", plural(w.cuts, "worker"), w.cutFor)
 	}
-	proxy, flags, err := k.openProxy(ctx)
+	proxy, flags, err := openProxy(ctx, run.Target)
 	if err != nil {
 		return err
 	}
 	defer proxy.Close()
-	for range k.cuts {
-		if _, err := k.startBusy(ctx, flags...); err != nil {
+	for range w.cuts {
+		if _, err := crew.StartBusy(ctx, flags...); err != nil {
 			return err
 		}
 	}
-	if _, err := k.startIdle(ctx); err != nil {
+	repeated, err := crew.Cut(ctx, proxy, w.cutFor)
+	if err != nil {
 		return err
 	}
-	workers := k.workers
-	proxy.Down()
-	if err := rig.Sleep(ctx, k.cutFor); err != nil {
-		return err
-	}
-	proxy.Up()
-	if err := k.awaitReconnects(ctx, workers[:k.cuts]); err != nil {
-		return err
-	}
-	if err := k.finishJobs(ctx); err != nil {
-		return err
-	}
-	k.run.Count("cut_jobs", uint64(k.cuts))
-	if k.lacksWill || k.cutFor > jobsTimeout/2 {
-		k.run.Count("repeated_jobs", countRepeated(workers))
+	run.Count("cut_jobs", uint64(w.cuts))
+	if crew.LacksWill || w.cutFor > jobsTimeout/2 {
+		run.Count("repeated_jobs", uint64(repeated))
 	} else {
-		k.run.MustBeZero("repeated_jobs", countRepeated(workers))
+		run.MustBeZero("repeated_jobs", uint64(repeated))
 	}
 	return nil
 }
 
-func countRepeated(workers []*jobWorker) (repeated uint64) {
-	starts := map[string]int{}
-	for _, w := range workers {
-		events, _ := w.Events(0)
-		for _, e := range events {
-			starts[e.Job]++
-			if starts[e.Job] == 2 {
-				repeated++
-			}
-		}
-	}
-	return repeated
-}
-
 // openProxy starts a proxy to the first node that answers. It returns the flags with which a worker connects through it.
-func (k *kills) openProxy(ctx context.Context) (proxy *relay.Relay, flags []string, err error) {
-	node := k.run.Target
+func openProxy(ctx context.Context, node Target) (proxy *relay.Relay, flags []string, err error) {
 	for _, node.Addr = range strings.Split(node.Addr, ",") {
 		var probe *FrameConn
 		if probe, err = node.DialFrameConn(ctx); err == nil {
@@ -256,152 +194,4 @@ func (k *kills) openProxy(ctx context.Context) (proxy *relay.Relay, flags []stri
 		flags = append(flags, "--server-name", cmp.Or(node.TLS.ServerName, host, "localhost"))
 	}
 	return proxy, flags, nil
-}
-
-// start starts a worker that holds its jobs. The flags override those for a direct connection.
-func (k *kills) start(flags ...string) (*jobWorker, error) {
-	k.numWorkers++
-	run, name := k.run, fmt.Sprintf("worker-%d", k.numWorkers)
-	direct := []string{"--addr", run.Target.Addr, "--group", run.Group, "--consumer", name, "--close-grace", k.grace.String()}
-	if run.Embedded && run.TLS != nil {
-		direct = append(direct, "--ca", filepath.Join(run.dir, authorityFile), "--server-name", childHost)
-	}
-	cmd, err := run.workerCommand(slices.Concat(direct, flags))
-	if err != nil {
-		return nil, fmt.Errorf("bench: worker process: %w", err)
-	}
-	w := &jobWorker{}
-	cmd.Stderr = &w.stderr
-	if w.hold, err = cmd.StdinPipe(); err != nil {
-		return nil, fmt.Errorf("bench: worker process: %w", err)
-	}
-	if w.WorkerChild, err = StartWorkerProcess(name, cmd); err != nil {
-		return nil, err
-	}
-	k.workers = append(k.workers, w)
-	return w, nil
-}
-
-// startBusy starts a worker, and returns once it runs a new job and has its will. No other worker may be idle.
-func (k *kills) startBusy(ctx context.Context, flags ...string) (*jobWorker, error) {
-	w, err := k.start(flags...)
-	if err != nil {
-		return nil, err
-	}
-	if _, err := k.producer.Send(ctx, &client.Message{Topic: k.run.Group, Body: noise(k.run.Size, k.numJobs)}); err != nil {
-		return nil, fmt.Errorf("bench: send: %w", err)
-	}
-	k.numJobs++
-	started, err := k.awaitStart(ctx, w)
-	if err != nil || k.lacksWill {
-		return w, err
-	}
-	return w, k.awaitSession(ctx, w, "had a will", func(s *client.SessionStatus) bool {
-		if s != nil && s.AfterCrash == 0 && s.AfterFreeze > 0 {
-			return true
-		}
-		if time.Since(started) > rig.WillPatience {
-			k.lacksWill = true
-			k.run.Note("the broker reports no will for the workers; a will needs Linux")
-		}
-		return k.lacksWill
-	})
-}
-
-// startIdle starts a worker that finishes jobs at once, and returns when it waits for one.
-func (k *kills) startIdle(ctx context.Context) (*jobWorker, error) {
-	w, err := k.start()
-	if err != nil {
-		return nil, err
-	}
-	w.hold.Close()
-	if err := k.awaitSession(ctx, w, "had registered", func(s *client.SessionStatus) bool { return s != nil }); err != nil {
-		return nil, err
-	}
-	return w, rig.Sleep(ctx, calmTime+rand.N(calmTime)) // a fixed time would always meet the same phase of the workers' timers
-}
-
-// awaitReconnects waits until the broker has heard from each worker again, or has ended its session. The jobs then run a
-// little longer, because the reconnect itself might lose them.
-func (k *kills) awaitReconnects(ctx context.Context, workers []*jobWorker) error {
-	restored := time.Now()
-	for _, w := range workers {
-		isBack := func(s *client.SessionStatus) bool { return s == nil || s.Silent < time.Since(restored) }
-		if err := k.awaitSession(ctx, w, "had reconnected", isBack); err != nil {
-			return err
-		}
-	}
-	return rig.Sleep(ctx, calmTime)
-}
-
-// finishJobs lets all jobs finish, and then shuts the workers down gracefully.
-func (k *kills) finishJobs(ctx context.Context) error {
-	for _, w := range k.workers {
-		w.hold.Close()
-	}
-	err := k.await(ctx, "all jobs were done", func(ctx context.Context) (bool, error) {
-		done, err := rig.CountDone(ctx, k.admin, k.run.Group)
-		return done >= k.numJobs, err
-	})
-	if err != nil {
-		return err
-	}
-	for _, w := range k.workers {
-		err = errors.Join(err, w.Stop(rig.StopPatience))
-	}
-	k.workers = nil
-	return err
-}
-
-// awaitStart returns when w started its first job. The event has its own time, so polling does not add to it.
-func (k *kills) awaitStart(ctx context.Context, w *jobWorker) (time.Time, error) {
-	var events []WorkerEvent
-	err := k.await(ctx, w.Name+" had started a job", func(context.Context) (bool, error) {
-		events, _ = w.Events(0)
-		return len(events) > 0, nil
-	})
-	if err != nil {
-		return time.Time{}, err
-	}
-	return events[0].At, nil
-}
-
-// awaitSession waits until is returns true for the session of w, which is nil if w has none.
-func (k *kills) awaitSession(ctx context.Context, w *jobWorker, what string, is func(*client.SessionStatus) bool) error {
-	return k.await(ctx, w.Name+" "+what, func(ctx context.Context) (bool, error) {
-		for s, err := range k.admin.Sessions(ctx, k.run.Group) {
-			if err != nil {
-				return false, err
-			}
-			if s.ConsumerID == w.Name {
-				return is(s), nil
-			}
-		}
-		return is(nil), nil
-	})
-}
-
-// await polls until is returns true. It fails after killsPatience, or if a worker ends by itself.
-func (k *kills) await(ctx context.Context, what string, is func(context.Context) (bool, error)) error {
-	ctx, cancel := context.WithTimeout(ctx, killsPatience)
-	defer cancel()
-	for {
-		ok, err := is(ctx)
-		if ok && err == nil {
-			return nil
-		}
-		if err == nil {
-			err = rig.Sleep(ctx, killsPoll)
-		}
-		if err != nil {
-			return fmt.Errorf("bench: waiting until %s: %w", what, err)
-		}
-		for _, w := range k.workers {
-			select {
-			case <-w.done:
-				return fmt.Errorf("bench: %s ended (%s): %s", w.Name, w.cmd.ProcessState, strings.TrimSpace(w.stderr.String()))
-			default:
-			}
-		}
-	}
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -96,19 +97,10 @@ func (w *WorkerChild) Events(n int) ([]WorkerEvent, <-chan struct{}) {
 	return append([]WorkerEvent(nil), w.events[min(n, len(w.events)):]...), w.watch
 }
 
-// Working returns the start events of the running jobs, by job name.
-func (w *WorkerChild) Working() map[string]WorkerEvent {
+// EventsOf returns the events of one kind, such as EventStart.
+func (w *WorkerChild) EventsOf(kind string) []WorkerEvent {
 	events, _ := w.Events(0)
-	jobs := map[string]WorkerEvent{}
-	for _, e := range events {
-		switch e.Event {
-		case EventStart:
-			jobs[e.Job] = e
-		case EventDone, EventCancelled:
-			delete(jobs, e.Job)
-		}
-	}
-	return jobs
+	return slices.DeleteFunc(events, func(e WorkerEvent) bool { return e.Event != kind })
 }
 
 // PID returns the process ID.

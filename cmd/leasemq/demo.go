@@ -32,9 +32,9 @@ func (a *app) demoCommand() *cobra.Command {
 The act "crash" sends, pops and acks messages. Halfway through, it kills the broker with kill -9 and
 restarts it. It then checks that every confirmed message was delivered.
 
-The act "workers" starts three processes that run Client.Work under 6-hour leases. The first worker
+The act "workers" disturbs four busy processes that run Client.Work under 6-hour leases. The first
 loses its network for two seconds, which must repeat no job. The second is killed with kill -9. The
-third is frozen with SIGSTOP, and resumes after its session has ended. The first then shuts down
+third is frozen with SIGSTOP, and resumes after its session has ended. The fourth shuts down
 gracefully. The act reports how soon other workers got the jobs, and what happened to the frozen
 worker's late acks. Where the system has no wills, the first worker can reconnect at once.
 
@@ -170,7 +170,7 @@ const (
 
 func runWorkersAct(ctx context.Context, broker bench.ChildOptions, say func(string)) (actResult, error) {
 	r, err := drill.Handover(ctx, drill.HandoverOptions{
-		Broker: broker, Lease: demoLease, Heartbeat: demoHeartbeat, Timeout: demoTimeout, Will: true, Outage: demoOutage, Say: say,
+		Broker: broker, Lease: demoLease, Heartbeat: demoHeartbeat, Timeout: demoTimeout, Outage: demoOutage, Say: say,
 	})
 	return actResult{
 		report: r, table: func(w io.Writer) { workersTable(w, &r) }, broken: r.Broken(),
@@ -323,7 +323,7 @@ func (a *app) demoWorkerCommand() *cobra.Command {
 		Args:   noArguments,
 		RunE: a.does(func(ctx context.Context, _ []string) error {
 			o.Addr = string(a.addr)
-			return drill.RunWorker(ctx, o, a.stdout)
+			return drill.RunWorker(ctx, o, a.stdin, a.stdout)
 		}),
 	}
 	c.Flags().StringVar(&o.Group, "group", "workers", "")
@@ -334,5 +334,6 @@ func (a *app) demoWorkerCommand() *cobra.Command {
 	c.Flags().DurationVar(&o.FinishJobs, "finish", 0, "how long jobs may go on once the worker is told to stop; negative: not at all")
 	c.Flags().DurationVar(&o.CloseGrace, "close-grace", 0, "after which time the session ends with its connection; 0: it does not")
 	c.Flags().BoolVar(&o.Will, "will", false, "leave a will")
+	c.Flags().BoolVar(&o.UntilInputEnds, "until-input-ends", false, "finish jobs early once standard input has ended")
 	return c
 }

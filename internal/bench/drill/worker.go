@@ -29,6 +29,8 @@ type WorkerOptions struct {
 	FinishJobs time.Duration // how long jobs may continue during a shutdown; negative for not at all
 	CloseGrace time.Duration // see client.ConsumerOptions
 	Will       bool          // see client.ConsumerOptions.NoWill
+
+	UntilInputEnds bool // jobs finish early once the worker's input has ended
 }
 
 // RunWorker handles jobs until ctx ends, and writes their events to out. A job's body is its name, a space and its
@@ -37,7 +39,7 @@ type WorkerOptions struct {
 // A job that is cancelled by a shutdown releases its message. A job that is cancelled for any other reason misbehaves
 // on purpose: it reports success, like a job that has already charged a card, so that the broker must decide whether
 // the ack counts. SIGUSR1 resets the connection of a worker without a will.
-func RunWorker(ctx context.Context, o WorkerOptions, out io.Writer) error {
+func RunWorker(ctx context.Context, o WorkerOptions, in io.Reader, out io.Writer) error {
 	var line workerLine
 	go line.cutOnSignal(ctx)
 	options := rig.Quiet("leasemq demo worker")
@@ -53,6 +55,13 @@ func RunWorker(ctx context.Context, o WorkerOptions, out io.Writer) error {
 		return fmt.Errorf("bench: worker: %w", err)
 	}
 	w := &worker{out: json.NewEncoder(out), cancelled: map[*client.Delivery]bool{}}
+	if o.UntilInputEnds {
+		w.inputEnded = make(chan struct{})
+		go func() {
+			io.Copy(io.Discard, in)
+			close(w.inputEnded)
+		}()
+	}
 	err = c.Work(ctx, o.Group, o.Topic, w.work, client.Handlers(o.Workers), func(k *client.ConsumerOptions) {
 		k.ConsumerID, k.Invisible, k.FinishWithin, k.OnSettled = o.ConsumerID, o.Lease, o.FinishJobs, w.settled
 		k.NoWill, k.CloseGrace = !o.Will, o.CloseGrace
@@ -66,6 +75,8 @@ func RunWorker(ctx context.Context, o WorkerOptions, out io.Writer) error {
 }
 
 type worker struct {
+	inputEnded chan struct{} // nil without UntilInputEnds
+
 	mu        sync.Mutex
 	out       *json.Encoder
 	cancelled map[*client.Delivery]bool // deliveries whose jobs were cancelled by a shutdown
@@ -102,6 +113,8 @@ func (w *worker) work(ctx context.Context, d *client.Delivery) error {
 		select {
 		case <-ctx.Done():
 		case <-step.C:
+		case <-w.inputEnded:
+			left = 0
 		}
 		if ctx.Err() == nil {
 			continue

@@ -20,6 +20,14 @@ type WorkerCommand struct {
 
 // StartWorker starts a worker process. The caller must end it with Kill or Stop.
 func StartWorker(name string, command WorkerCommand, o WorkerOptions) (*bench.WorkerChild, error) {
+	cmd, err := command.process(o)
+	if err != nil {
+		return nil, err
+	}
+	return bench.StartWorkerProcess(name, cmd)
+}
+
+func (command WorkerCommand) process(o WorkerOptions) (*exec.Cmd, error) {
 	if command.Program == "" {
 		program, err := os.Executable()
 		if err != nil {
@@ -32,9 +40,12 @@ func StartWorker(name string, command WorkerCommand, o WorkerOptions) (*bench.Wo
 	if o.Will {
 		args = append(args, "--will")
 	}
+	if o.UntilInputEnds {
+		args = append(args, "--until-input-ends")
+	}
 	cmd := exec.Command(command.Program, args...)
 	cmd.Stderr = command.Log
-	return bench.StartWorkerProcess(name, cmd)
+	return cmd, nil
 }
 
 // AwaitWorkers waits until is returns true. It calls is at once, and again whenever a worker has an event or ends.
