@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leasemq/leasemq/internal/state/outcomes"
 	"github.com/leasemq/leasemq/internal/storage/journal"
-	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -22,7 +22,7 @@ func (r *rig) wantResultsInLog(want int) {
 	var got, others int
 	r.e.node.Hold(func(tx *journal.Tx) {
 		g, _ := tx.State.Sessions.GroupNamed("g")
-		tx.State.Leases.EachResultBetween(0, math.MaxUint64, r.e.node.NowMs(), 0, math.MaxInt, func(x lease.PlacedResult) {
+		tx.State.Leases.Results.EachBetween(0, math.MaxUint64, r.e.node.NowMs(), 0, math.MaxInt, func(x outcomes.PlacedResult) {
 			if got++; x.Group != g.ID {
 				others++
 			}

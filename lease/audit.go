@@ -8,6 +8,7 @@ import (
 	"sort"
 
 	"github.com/cespare/xxhash/v2"
+	"github.com/leasemq/leasemq/internal/state/outcomes"
 )
 
 // Hash returns a hash of the state, which is equal for equal states whether they were built live, by replay or from a
@@ -28,11 +29,11 @@ func (t *Table) Hash(sessionID func(slot uint32) uint64) uint64 {
 	}
 	for _, slot := range t.Subs() {
 		s := t.subs.At(slot)
-		put(uint64(s.id), uint64(s.group), uint64(s.topic), uint64(s.horizonMs), s.leased, s.requeued,
-			uint64(s.dead.count))
-		put(uint64(s.nTags), uint64(len(t.queues[slot])), uint64(s.tombstones.count))
+		put(uint64(s.id), uint64(s.group), uint64(s.topic), uint64(t.Endings.HorizonMs(slot)), s.leased,
+			s.requeued, uint64(s.dead.count))
+		put(uint64(s.nTags), uint64(len(t.queues[slot])), uint64(t.Endings.LenOf(slot)))
 		put(s.filter[:s.nTags]...)
-		t.hashResults(s, put)
+		t.Results.Hash(slot, put)
 		for _, ci := range t.queues[slot] {
 			c := t.cursors.At(ci)
 			put(c.start, c.next, uint64(c.leased), uint64(c.requeued), uint64(c.ahead), c.finished, c.skipped,
@@ -60,14 +61,12 @@ func (t *Table) Hash(sessionID func(slot uint32) uint64) uint64 {
 			})
 			put(^uint64(0)) // marks the end of the queue; no offset has this value
 		}
-		for i := s.tombstones.head; i != 0; {
-			m := t.tombstones.rows.At(i)
+		for m := range t.Endings.Of(slot) {
 			lost := uint64(0)
-			if m.notAcked() {
+			if m.NotAcked() {
 				lost = 1
 			}
-			put(uint64(t.cursors.At(m.cursorIndex()).queue)<<1|lost, m.offset, m.token, uint64(m.sinceMs))
-			i = m.next
+			put(uint64(t.cursors.At(m.Cursor()).queue)<<1|lost, m.Offset, m.Token, uint64(m.SinceMs))
 		}
 	}
 	marks := map[uint64]uint32{} // first pop mark, by session id
@@ -143,10 +142,14 @@ func (t *Table) Audit() error {
 	if err := t.auditSuspended(); err != nil {
 		return err
 	}
-	if err := t.auditResults(); err != nil {
+	if err := t.Results.Audit(); err != nil {
 		return err
 	}
-	if err := t.auditTombstones(); err != nil {
+	fitsCursor := func(slot uint32, m *outcomes.Tombstone) bool {
+		c := t.cursors.At(m.Cursor())
+		return c.sub == slot && m.Offset < c.next && t.index.Get(m.Cursor(), &c.entries, m.Offset) == 0
+	}
+	if err := t.Endings.Audit(fitsCursor, t.isFinished); err != nil {
 		return err
 	}
 	unpublished := 0
@@ -161,9 +164,6 @@ func (t *Table) Audit() error {
 	if deadTotal != t.dead || leasedTotal != t.leased {
 		return fmt.Errorf("counters differ (found/stored): dead letters %d/%d, leases %d/%d",
 			deadTotal, t.dead, leasedTotal, t.leased)
-	}
-	if err := t.auditPastAttempts(); err != nil {
-		return err
 	}
 	if err := t.auditNotes(); err != nil {
 		return err
@@ -334,44 +334,6 @@ func (t *Table) auditHolders(held map[uint32]uint32) error {
 	return nil
 }
 
-// auditTombstones checks that every tombstone can be found by its offset and is on the list of its subscription.
-func (t *Table) auditTombstones() error {
-	s := &t.tombstones
-	listed := 0
-	for _, slot := range t.Subs() {
-		l := &t.subs.At(slot).tombstones
-		n, last := uint32(0), uint32(0)
-		for i := l.head; i != 0 && n <= l.count; i = s.rows.At(i).next {
-			m := s.rows.At(i)
-			c := t.cursors.At(m.cursorIndex())
-			if c.sub != slot || m.offset >= c.next || s.find(m.cursorIndex(), m.offset) != i ||
-				t.index.Get(m.cursorIndex(), &c.entries, m.offset) != 0 {
-				return fmt.Errorf("the tombstone of offset %d of queue %d does not match the cursor of subscription %d",
-					m.offset, c.queue, t.subs.At(slot).id)
-			}
-			n, last = n+1, i
-		}
-		if n != l.count || last != l.tail || s.bySize.size[slot] != n {
-			return fmt.Errorf("subscription %d counts %d tombstones, but lists %d", t.subs.At(slot).id, l.count, n)
-		}
-		listed += int(n)
-		if n > 0 && s.bySize.Less(s.bySize.heapIndex[slot], 0) {
-			return fmt.Errorf("subscription %d has more tombstones than the top of the heap", t.subs.At(slot).id)
-		}
-	}
-	kept := listed
-	for _, g := range t.garbage.subs {
-		for i := g.firstTombstone; i != 0; i = s.rows.At(i).next {
-			kept++
-		}
-	}
-	if listed != s.live || kept != s.rows.Len() || s.live > s.max {
-		return fmt.Errorf("tombstone counters differ (found/stored): live %d/%d, allocated %d/%d",
-			listed, s.live, kept, s.rows.Len())
-	}
-	return nil
-}
-
 // auditNotes checks that exactly the entries with hasNote set have a note, and that no note is empty.
 func (t *Table) auditNotes() error {
 	noted := 0
@@ -393,8 +355,8 @@ func (t *Table) auditNotes() error {
 
 // countGarbage returns the number of entries in dropped cursors, and how many of them are finished.
 func (t *Table) countGarbage() (total, done int) {
-	for _, g := range t.garbage.subs {
-		for _, ci := range g.cursors {
+	for _, cursors := range t.garbage.subs {
+		for _, ci := range cursors {
 			t.index.Walk(&t.cursors.At(ci).entries, func(_ uint64, i uint32) bool {
 				total++
 				if t.entries.At(i).state == finished {

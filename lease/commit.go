@@ -19,5 +19,5 @@ func (t *Table) Commit(r *codec.Commit, stampMs int64) {
 		n := t.advanceCursor(ci, q.Next)
 		t.cursors.Mut(ci).finished += n
 	}
-	t.expireTombstones(slot, stampMs)
+	t.Endings.Expire(slot, stampMs)
 }

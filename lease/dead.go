@@ -123,7 +123,7 @@ func (t *Table) Discard(r *codec.Discard, stampMs int64) {
 		t.finish(t.entries.At(i).cursor, c, i, stampMs)
 	}
 	if ok {
-		t.expireTombstones(slot, stampMs)
+		t.Endings.Expire(slot, stampMs)
 	}
 }
 

@@ -8,15 +8,10 @@ import "slices"
 
 // garbage tracks the cursors that were dropped or replaced by a reset, and whose memory has not been freed yet.
 type garbage struct {
-	subs       []droppedSub
+	subs       [][]uint32 // the cursors of each drop or reset; no list is empty
 	cursors    int
 	unfinished int    // unfinished entries in those cursors
 	drops      uint32 // number of drops and resets so far
-}
-
-type droppedSub struct {
-	firstTombstone uint32   // head of the list of its tombstones
-	cursors        []uint32 // never empty
 }
 
 // sessionLeases lists the leases of one session. Leases of dropped cursors stay on the list until leasesOf or
@@ -25,6 +20,9 @@ type sessionLeases struct {
 	list
 	drops uint32 // value of garbage.drops when leasesOf last cleaned the list
 }
+
+// Drops returns a number that changes whenever a subscription is removed, purged or reset.
+func (t *Table) Drops() uint32 { return t.garbage.drops }
 
 // Drop removes all subscriptions of a group (if topic is 0) or of a topic (if group is 0), with all their messages.
 func (t *Table) Drop(group, topic uint32) {
@@ -43,7 +41,7 @@ func (t *Table) dropSub(slot uint32) {
 		}
 	}
 	if len(t.queues[slot]) > 0 {
-		t.garbage.subs = append(t.garbage.subs, droppedSub{s.tombstones.head, t.queues[slot]})
+		t.garbage.subs = append(t.garbage.subs, t.queues[slot])
 	}
 	t.garbage.cursors += len(t.queues[slot])
 	t.garbage.unfinished += int(s.leased+s.requeued) + int(s.dead.count)
@@ -54,9 +52,8 @@ func (t *Table) dropSub(slot uint32) {
 	t.garbage.drops++
 	t.queues[slot] = nil
 	delete(t.aside, slot)
-	t.tombstones.live -= int(s.tombstones.count)
-	t.tombstones.bySize.resize(slot, 0)
-	t.dropResults(slot)
+	t.Endings.DropSub(slot)
+	t.Results.DropSub(slot)
 	delete(t.byID, s.id)
 	delete(t.byPair, pair(s.group, s.topic))
 	unlist(t.ofTopic, s.topic, slot)
@@ -81,7 +78,7 @@ func (t *Table) Renew(topic uint32, ends []uint64) {
 	for _, slot := range slices.Clone(t.ofTopic[topic]) {
 		s := *t.subs.At(slot)
 		t.dropSub(slot)
-		fresh := t.addSub(&sub{id: t.nextSub, group: s.group, topic: s.topic, horizonMs: -1}, s.filter[:s.nTags])
+		fresh := t.addSub(&sub{id: t.nextSub, group: s.group, topic: s.topic}, s.filter[:s.nTags])
 		t.nextSub++
 		for _, end := range ends {
 			t.addQueue(fresh, end)
@@ -92,16 +89,12 @@ func (t *Table) Renew(topic uint32, ends []uint64) {
 // freeGarbage frees about limit messages of dropped cursors, and reports whether more remain.
 func (t *Table) freeGarbage(limit int) (more bool) {
 	for limit > 0 && len(t.garbage.subs) > 0 {
-		last := len(t.garbage.subs) - 1
-		g := &t.garbage.subs[last]
-		if g.firstTombstone != 0 {
-			next := t.tombstones.rows.At(g.firstTombstone).next
-			t.removeTombstone(g.firstTombstone)
-			g.firstTombstone = next
-			limit--
-			continue
+		if limit = t.Endings.FreeDropped(limit); limit == 0 {
+			break
 		}
-		ci := g.cursors[len(g.cursors)-1]
+		last := len(t.garbage.subs) - 1
+		cursors := t.garbage.subs[last]
+		ci := cursors[len(cursors)-1]
 		c := t.cursors.Mut(ci)
 		switch {
 		case !c.entries.IsEmpty():
@@ -119,8 +112,8 @@ func (t *Table) freeGarbage(limit int) (more bool) {
 		default:
 			t.cursors.Free(ci)
 			t.garbage.cursors--
-			if g.cursors = g.cursors[:len(g.cursors)-1]; len(g.cursors) == 0 {
-				t.garbage.subs[last] = droppedSub{}
+			if t.garbage.subs[last] = cursors[:len(cursors)-1]; len(cursors) == 1 {
+				t.garbage.subs[last] = nil
 				t.garbage.subs = t.garbage.subs[:last]
 			}
 		}
@@ -133,7 +126,7 @@ func (t *Table) freeEntry(i uint32) {
 	switch e := t.entries.At(i); e.state {
 	case finished:
 		t.finishedEntries--
-		t.forgetPastAttempts(e.cursor, e.offset)
+		t.Endings.ForgetAttempts(e.cursor, e.offset)
 	case leased:
 		t.unlinkEntry(&t.holders[e.holder].list, i)
 		fallthrough

@@ -4,12 +4,13 @@ import (
 	"fmt"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state/outcomes"
 	"github.com/leasemq/leasemq/protocol"
 )
 
 // The table keeps nothing about a message that was acked at its first attempt, so it infers that ending: a message that
-// the cursor has passed and that has no tombstone (settled.go) is done. Every event that invalidates this inference
-// raises cursor.knownFrom, below which such a message has an unknown ending. These events are:
+// the cursor has passed and that has no tombstone (package outcomes) is done. Every event that invalidates this
+// inference raises cursor.knownFrom, below which such a message has an unknown ending. These events are:
 //
 //   - The tombstone of a message that was not acked is discarded, or such a message is passed without getting one.
 //   - The filter changes, or the group is reset.
@@ -19,14 +20,45 @@ import (
 // Snapshots before format version 7 lack endings, so they are not part of Hash. Only a reset that keeps cancellations
 // depends on them.
 
-// These bits of tombstone.cursor hold the codec.MarkKind of a message that was not acked, or 0 if that is unknown.
-const (
-	markShift = 29
-	markBits  = 3 << markShift
-)
+// makeTombstone replaces the finished entry i, which the cursor has passed, with a tombstone, and counts the message in
+// the cursor's totals.
+func (t *Table) makeTombstone(ci uint32, c *cursor, i uint32) {
+	e := t.entries.At(i)
+	m := outcomes.NewTombstone(ci, e.offset, e.token, e.sinceMs)
+	if e.finishedWithoutAck() {
+		m.SetNotAcked(e.ending.mark())
+	}
+	switch e.ending {
+	case endedUnreadable:
+		c.unreadable++
+	case endedDropped:
+		c.dropped++
+	case endedFiltered:
+		c.skipped++
+	default:
+		c.finished++
+	}
+	t.index.Remove(ci, &c.entries, m.Offset)
+	t.entries.Free(i)
+	t.finishedEntries--
+	t.Endings.Add(c.sub, m)
+	t.Endings.Trim()
+}
 
-func (m *tombstone) mark() codec.MarkKind {
-	return codec.MarkKind(m.cursor & markBits >> markShift)
+// entryOrTombstone returns the entry of a message, or a temporary entry built from its tombstone, or nil.
+func (t *Table) entryOrTombstone(slot uint32, queue uint16, offset uint64) *entry {
+	if e := t.find(slot, queue, offset); e != nil {
+		return e
+	}
+	m := t.Endings.At(t.queues[slot][queue], offset)
+	if m == nil {
+		return nil
+	}
+	e := &entry{offset: m.Offset, token: m.Token, sinceMs: m.SinceMs, cursor: m.Cursor(), state: finished}
+	if m.NotAcked() {
+		e.ending = endedUnreadable
+	}
+	return e
 }
 
 // mark returns the kind of ending of a message that finished without an ack, or 0 if that is unknown.
@@ -95,7 +127,7 @@ func (w *rowWriter) flushEndings() {
 }
 
 // endings writes the ending marks of a subscription. It must follow the rows of all the subscription's messages.
-func (w *rowWriter) endings(s *sub, cursors []uint32) {
+func (w *rowWriter) endings(slot uint32, cursors []uint32) {
 	for _, ci := range cursors {
 		c := w.v.cursors.At(ci)
 		if c.knownFrom != c.next {
@@ -111,9 +143,9 @@ func (w *rowWriter) endings(s *sub, cursors []uint32) {
 			return w.err == nil
 		})
 	}
-	for i := s.tombstones.head; i != 0 && w.err == nil; i = w.v.tombstones.At(i).next {
-		if m := w.v.tombstones.At(i); m.mark() != 0 {
-			w.endingMark(w.v.cursors.At(m.cursorIndex()).queue, m.mark(), m.offset)
+	for m := range w.v.endings.Of(slot) {
+		if m.Mark() != 0 {
+			w.endingMark(w.v.cursors.At(m.Cursor()).queue, m.Mark(), m.Offset)
 		}
 	}
 	w.flushEndings()
@@ -144,11 +176,8 @@ func (l *Loader) endingMark(ci uint32, x codec.EndingMark) bool {
 	if x.Kind < codec.MarkCancelled || x.Kind > codec.MarkSkipped {
 		return false
 	}
-	if i := t.tombstones.find(ci, x.Offset); i != 0 {
-		m := t.tombstones.rows.Mut(i)
-		fits := m.notAcked() && m.mark() == 0
-		m.cursor |= uint32(x.Kind) << markShift
-		return fits
+	if t.Endings.At(ci, x.Offset) != nil {
+		return t.Endings.SetMark(ci, x.Offset, x.Kind)
 	}
 	i := t.index.Get(ci, &c.entries, x.Offset)
 	if i == 0 || t.entries.At(i).ending != endedDiscarded || x.Kind == codec.MarkSkipped {

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state/outcomes"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -57,7 +58,7 @@ func storyOfEndings(t *testing.T) *story {
 
 func TestForgottenEndingsAreNotCalledDone(t *testing.T) {
 	s := storyOfEndings(t)
-	s.advance(tombstoneLifeMs + second)
+	s.advance(outcomes.TombstoneLifeMs + second)
 	s.ackOnce(1)
 	s.wantEndings("a day later", isUnknown, isUnknown, isUnknown, isDone, isOpen, isCancelled)
 }

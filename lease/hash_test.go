@@ -2,9 +2,11 @@ package lease
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state/outcomes"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -53,6 +55,9 @@ func TestTimersAreNoState(t *testing.T) {
 	}
 }
 
+// settledOf returns the oldest tombstone of the first subscription.
+func settledOf(table *Table) *outcomes.Tombstone { return slices.Collect(table.Endings.Of(1))[0] }
+
 // TestHashOfDifferentStates checks that every single difference changes the hash.
 func TestHashOfDifferentStates(t *testing.T) {
 	entryOf := func(table *Table, q uint16, offset uint64) *entry {
@@ -61,7 +66,6 @@ func TestHashOfDifferentStates(t *testing.T) {
 		return table.entries.Mut(i)
 	}
 	cursorOf := func(table *Table) *cursor { return table.cursors.Mut(table.queues[1][0]) }
-	settledOf := func(table *Table) *tombstone { return table.tombstones.rows.Mut(table.subs.At(1).tombstones.head) }
 	changes := map[string]func(*Table){
 		"nothing":                func(*Table) {},
 		"the next subscription":  func(x *Table) { x.nextSub++ },
@@ -73,7 +77,7 @@ func TestHashOfDifferentStates(t *testing.T) {
 		"a group":                func(x *Table) { x.subs.Mut(1).group++ },
 		"a topic":                func(x *Table) { x.subs.Mut(1).topic++ },
 		"a filter":               func(x *Table) { x.subs.Mut(1).nTags, x.subs.Mut(1).filter[0] = 1, 0 },
-		"a horizon":              func(x *Table) { x.subs.Mut(1).horizonMs++ },
+		"a horizon":              func(x *Table) { x.Endings.SetHorizon(1, 0) },
 		"a queue more":           func(x *Table) { x.GrowTopic(someTopic, 3) },
 		"a start":                func(x *Table) { cursorOf(x).start++ },
 		"a cursor":               func(x *Table) { cursorOf(x).next++ },
@@ -92,11 +96,11 @@ func TestHashOfDifferentStates(t *testing.T) {
 		"expiries":               func(x *Table) { entryOf(x, 1, 0).expiries++ },
 		"losses":                 func(x *Table) { entryOf(x, 1, 0).losses++ },
 		"an ending":              func(x *Table) { entryOf(x, 1, 0).ending = endedSession },
-		"memory":                 func(x *Table) { x.expireTombstones(1, 1<<50) },
-		"a settled offset":       func(x *Table) { settledOf(x).offset++ },
-		"who settled it":         func(x *Table) { settledOf(x).token++ },
-		"when it was settled":    func(x *Table) { settledOf(x).sinceMs++ },
-		"that nobody settled it": func(x *Table) { settledOf(x).cursor |= notAckedBit },
+		"memory":                 func(x *Table) { x.Endings.Expire(1, 1<<50) },
+		"a settled offset":       func(x *Table) { settledOf(x).Offset++ },
+		"who settled it":         func(x *Table) { settledOf(x).Token++ },
+		"when it was settled":    func(x *Table) { settledOf(x).SinceMs++ },
+		"that nobody settled it": func(x *Table) { settledOf(x).SetNotAcked(0) },
 		"everything":             func(x *Table) { x.Drop(someGroup, 0) },
 	}
 	hashes := map[uint64]string{}
@@ -154,6 +158,7 @@ func TestAuditFinds(t *testing.T) {
 		return i
 	}
 	cursorOf := func(x *Table) *cursor { return x.cursors.Mut(x.queues[1][0]) }
+	settle := func(x *Table, offset uint64) { x.Endings.Add(1, outcomes.NewTombstone(x.queues[1][0], offset, 1, 0)) }
 	for name, spoil := range map[string]func(*Table){
 		"leases of a subscription":           func(x *Table) { x.subs.Mut(1).leased++ },
 		"waiting ones of a subscription":     func(x *Table) { x.subs.Mut(1).requeued-- },
@@ -176,13 +181,8 @@ func TestAuditFinds(t *testing.T) {
 		"a lease that somebody else holds":   func(x *Table) { x.entries.Mut(find(x, 0, 5)).holder++ },
 		"a ready one on no list":             func(x *Table) { x.unlinkEntry(&cursorOf(x).ready, find(x, 0, 2)) },
 		"a ready one that does not know it":  func(x *Table) { x.entries.Mut(find(x, 0, 2)).ready = false },
-		"a settled one on no list":           func(x *Table) { x.subs.Mut(1).tombstones = list{} },
-		"a settled one that is not found":    func(x *Table) { x.tombstones.byKey = newRowMap[tombstone]().byKey },
-		"a settled one that lies elsewhere":  func(x *Table) { x.tombstones.rows.Mut(x.subs.At(1).tombstones.head).cursor++ },
-		"a settled one ahead of its cursor":  func(x *Table) { x.tombstones.rows.Mut(x.subs.At(1).tombstones.head).offset = 1 << 40 },
-		"a count of those that are kept":     func(x *Table) { x.tombstones.live++ },
-		"a size of a subscription":           func(x *Table) { x.tombstones.bySize.size[1]++ },
-		"a count of a list":                  func(x *Table) { x.subs.Mut(1).tombstones.count++ },
+		"a settled one that has an entry":    func(x *Table) { settle(x, 2) },
+		"a settled one ahead of its cursor":  func(x *Table) { settle(x, 99) },
 		"a list that ends elsewhere":         func(x *Table) { cursorOf(x).ready.tail = 0 },
 		"a link back that goes wrong":        func(x *Table) { x.entries.Mut(find(x, 0, 5)).prev = find(x, 0, 3) },
 		"a count of settled ones":            func(x *Table) { x.finishedEntries++ },

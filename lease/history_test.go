@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state/outcomes"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -136,7 +137,7 @@ func (h *history) checkAckAnswer(r Receipt, v Verdict) {
 	case v.Status == protocol.OK && !settled:
 		h.settledBy[m], h.settledMs[m] = r, h.nowMs
 	case v.Status == protocol.OK:
-	case settled && v.Status == protocol.AlreadySettled && h.nowMs-min(r.GrantMs, h.settledMs[m]) >= tombstoneLifeMs:
+	case settled && v.Status == protocol.AlreadySettled && h.nowMs-min(r.GrantMs, h.settledMs[m]) >= outcomes.TombstoneLifeMs:
 		// The table may forget which token acked the message, but never that the message is finished.
 	case settled && by.Token == r.Token:
 		h.t.Fatalf("%+v: token %x settled it, and is told %s %s", m, r.Token, v.Status, v.Reason)

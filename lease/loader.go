@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state/outcomes"
 )
 
 // Loader fills an empty table from the rows of a snapshot. It must receive them in the order in which they were
@@ -142,7 +143,8 @@ func (l *Loader) subscription(r *codec.SubscriptionRow) error {
 		return fmt.Errorf("subscription %d of group %d to topic %d is a duplicate or has an invalid id",
 			r.Sub, r.Group, r.Topic)
 	}
-	l.sub = t.addSub(&sub{id: r.Sub, group: r.Group, topic: r.Topic, horizonMs: r.HorizonMs}, r.Filter)
+	l.sub = t.addSub(&sub{id: r.Sub, group: r.Group, topic: r.Topic}, r.Filter)
+	t.Endings.SetHorizon(l.sub, r.HorizonMs)
 	return nil
 }
 
@@ -170,15 +172,15 @@ func (l *Loader) newMessage(r *codec.MessageRow) error {
 		return fmt.Errorf("the message at offset %d has no cursor", r.Offset)
 	}
 	c := t.cursors.Mut(l.cursor)
-	if t.index.Get(l.cursor, &c.entries, r.Offset) != 0 || t.tombstones.find(l.cursor, r.Offset) != 0 {
+	if t.index.Get(l.cursor, &c.entries, r.Offset) != 0 || t.Endings.At(l.cursor, r.Offset) != nil {
 		return fmt.Errorf("two messages at offset %d", r.Offset)
 	}
 	if state(r.State) == finished && r.Offset < c.next { // format version 1 stores tombstones as message rows
-		m := tombstone{offset: r.Offset, token: r.Token, sinceMs: r.SinceMs, cursor: l.cursor}
+		m := outcomes.NewTombstone(l.cursor, r.Offset, r.Token, r.SinceMs)
 		if e := (entry{ending: ending(r.Ending)}); e.finishedWithoutAck() {
-			m.cursor |= notAckedBit
+			m.SetNotAcked(0)
 		}
-		t.tombstones.add(m)
+		t.Endings.AddUnlisted(m)
 		l.unlistedTombstones++
 		return nil
 	}
@@ -291,15 +293,11 @@ func (l *Loader) countUnseen(r *codec.UnseenRow) error {
 func (l *Loader) listTombstonesV1(r *codec.MemoryRow) error {
 	t := l.t
 	for _, m := range r.Messages {
-		i := uint32(0)
-		if l.sub != 0 && int(m.Queue) < len(t.queues[l.sub]) {
-			i = t.tombstones.find(t.queues[l.sub][m.Queue], m.Offset)
-		}
-		if i == 0 || t.tombstones.rows.At(i).next != 0 || t.subs.At(l.sub).tombstones.tail == i {
+		if l.sub == 0 || int(m.Queue) >= len(t.queues[l.sub]) ||
+			!t.Endings.List(l.sub, t.queues[l.sub][m.Queue], m.Offset) {
 			return fmt.Errorf("offset %d of queue %d is listed as finished twice, or is not finished",
 				m.Offset, m.Queue)
 		}
-		t.appendTombstone(l.sub, i)
 		l.unlistedTombstones--
 	}
 	return nil
@@ -314,15 +312,15 @@ func (l *Loader) addTombstones(r *codec.SettledRow) error {
 		}
 		ci := t.queues[l.sub][m.Queue]
 		if c := t.cursors.At(ci); m.Offset >= c.next || t.index.Get(ci, &c.entries, m.Offset) != 0 ||
-			t.tombstones.find(ci, m.Offset) != 0 {
+			t.Endings.At(ci, m.Offset) != nil {
 			return fmt.Errorf("offset %d of queue %d is listed as finished, but is a duplicate or lies ahead of the cursor",
 				m.Offset, m.Queue)
 		}
-		s := tombstone{offset: m.Offset, token: m.Token, sinceMs: m.SinceMs, cursor: ci}
+		s := outcomes.NewTombstone(ci, m.Offset, m.Token, m.SinceMs)
 		if m.Lost {
-			s.cursor |= notAckedBit
+			s.SetNotAcked(0)
 		}
-		t.appendTombstone(l.sub, t.tombstones.add(s))
+		t.Endings.Add(l.sub, s)
 	}
 	return nil
 }
@@ -396,6 +394,6 @@ func (l *Loader) Finish() error {
 		return fmt.Errorf("%d finished messages and %d ready messages are missing from their lists",
 			l.unlistedTombstones, l.unlistedReady)
 	}
-	l.t.trimTombstones() // format version 1 had a different limit
+	l.t.Endings.Trim() // format version 1 had a different limit
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state/outcomes"
 )
 
 // lockstep applies the same valid and invalid records to two tables. One receives them directly, with ticks in between,
@@ -62,9 +63,11 @@ func (l *lockstep) entry(sub uint32, in state) (queue uint16, offset, token uint
 			return skip >= 0
 		})
 		if in == finished && !l.one(3) {
-			for i := l.live.subs.At(slot).tombstones.head; i != 0 && skip >= 0; skip-- {
-				m := l.live.tombstones.rows.At(i)
-				queue, offset, token, i = l.live.cursors.At(m.cursorIndex()).queue, m.offset, m.token, m.next
+			for m := range l.live.Endings.Of(slot) {
+				queue, offset, token = l.live.cursors.At(m.Cursor()).queue, m.Offset, m.Token
+				if skip--; skip < 0 {
+					break
+				}
 			}
 		}
 	}
@@ -364,7 +367,7 @@ func (l *lockstep) apply(body encoder, by uint32) {
 func (l *lockstep) tick() {
 	l.nowMs += l.r.Int64N(1 << l.r.IntN(11))
 	if l.one(400) {
-		l.nowMs += tombstoneLifeMs
+		l.nowMs += outcomes.TombstoneLifeMs
 	}
 	if l.one(3) {
 		return
@@ -399,7 +402,7 @@ func (l *lockstep) compareSnapshot() error {
 	v := l.live.Freeze()
 	defer l.live.Thaw()
 	loaded := New()
-	loaded.tombstones.max = l.live.tombstones.max
+	loaded.Endings.Max = l.live.Endings.Max
 	load := loaded.Load(v.NextSub, func(session uint64) (uint32, bool) { return uint32(session), true })
 	if err := errors.Join(v.EpochRows(load.Row), v.Rows(bySlot, load.Row), load.Finish()); err != nil {
 		return fmt.Errorf("snapshot: %w", err)
@@ -428,8 +431,8 @@ func TestLockstep(t *testing.T) {
 	for round := range rounds {
 		l := newLockstep(r)
 		if round%2 == 0 { // otherwise the tombstones never reach their limit
-			l.live.tombstones.max = 1 + r.IntN(20)
-			l.replay.tombstones.max = l.live.tombstones.max
+			l.live.Endings.Max = 1 + r.IntN(20)
+			l.replay.Endings.Max = l.live.Endings.Max
 		}
 		for step := range 1500 {
 			l.tick()

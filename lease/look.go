@@ -43,19 +43,23 @@ func (t *Table) Look(slot uint32, queue uint16, offset uint64) (l Look) {
 	e := t.find(slot, queue, offset)
 	if e == nil {
 		ci := t.queues[slot][queue]
-		m, c := t.tombstoneAt(ci, offset), t.cursors.At(ci)
+		m, c := t.Endings.At(ci, offset), t.cursors.At(ci)
 		switch {
-		case m != nil && m.notAcked():
-			l = Look{Progress: Passed, Ending: markedEndings[m.mark()], Known: true, Token: m.token, SinceMs: m.sinceMs}
+		case m != nil && m.NotAcked():
+			l = Look{Progress: Passed, Ending: markedEndings[m.Mark()], Known: true, Token: m.Token, SinceMs: m.SinceMs}
 		case m != nil:
-			l = Look{Progress: Settled, Ending: protocol.EndingDone, Known: true, Token: m.token, SinceMs: m.sinceMs}
+			l = Look{Progress: Settled, Ending: protocol.EndingDone, Known: true, Token: m.Token, SinceMs: m.SinceMs}
 		case t.isBlocked(ci, offset):
 			l.Progress = Parked
 		case offset < c.next:
 			l.Progress, l.Ending = Settled, c.inferEnding(offset)
 		}
 		if m != nil {
-			t.countPastAttempts(m, &l)
+			p := t.Endings.AttemptsAt(ci, offset)
+			l.Counted = p != nil || m.Token == 0 // a message without a token never had a grant
+			if p != nil {
+				l.Attempts, l.Failures, l.Expiries, l.Losses = p.Count, p.Failures, p.Expiries, p.Losses
+			}
 		}
 		return l
 	}

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state/outcomes"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -107,7 +108,7 @@ func TestMemoryOfALostGrant(t *testing.T) {
 	s.append(grown{someTopic, 2}, holder{})
 	s.messages = append(s.messages, nil)
 	_, newer := s.settleTwice(1)
-	s.nowMs += tombstoneLifeMs
+	s.nowMs += outcomes.TombstoneLifeMs
 	s.ackOnce(1)
 	s.expect("settled after it", s.ack(newer), protocol.AlreadySettled, protocol.ReasonSettled)
 	if s.table.entries.Len() != 1 {
@@ -135,7 +136,7 @@ func TestHorizonBehindALostGrant(t *testing.T) {
 	s.settleTwice(1)
 	after := s.ackOnce(1)
 	s.pop(s.session(), 0, 10, 30*second)
-	s.nowMs += tombstoneLifeMs
+	s.nowMs += outcomes.TombstoneLifeMs
 	s.ackOnce(1)
 	if s.table.Unsettled() != 2 || s.table.entries.Len() != 2 {
 		t.Errorf("%d entries, %d unsettled", s.table.entries.Len(), s.table.Unsettled())

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state/outcomes"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -34,8 +35,8 @@ func TestMemory(t *testing.T) {
 	s := newStory(t, 1)
 	old, newer := s.settleTwice(0)
 	settledMs := s.nowMs
-	if s.table.Settled() != 1 || s.table.Unsettled() != 0 {
-		t.Errorf("%d settled, %d unsettled", s.table.Settled(), s.table.Unsettled())
+	if s.table.Endings.Len() != 1 || s.table.Unsettled() != 0 {
+		t.Errorf("%d settled, %d unsettled", s.table.Endings.Len(), s.table.Unsettled())
 	}
 	if p := s.at(0); p != (Position{Next: 1, Settled: 1}) {
 		t.Errorf("%+v", p)
@@ -50,15 +51,15 @@ func TestMemory(t *testing.T) {
 		s.nowMs += 7 * hour
 	}
 	// One millisecond before the 24 hours are over, the tombstone exists.
-	s.nowMs = settledMs + tombstoneLifeMs - 1
+	s.nowMs = settledMs + outcomes.TombstoneLifeMs - 1
 	s.ackOnce(0)
 	s.expectOK("within 24 h", s.ack(newer))
 	// After that, the next record discards it. Without a record it stays.
 	s.nowMs++
 	s.expectOK("after 24 h, without a record", s.ack(newer))
 	s.ackOnce(0)
-	if s.table.Settled() != 0 {
-		t.Errorf("%d settled", s.table.Settled())
+	if s.table.Endings.Len() != 0 {
+		t.Errorf("%d settled", s.table.Endings.Len())
 	}
 }
 
@@ -77,7 +78,7 @@ func TestHorizon(t *testing.T) {
 	for name, r := range rs {
 		s.expectOK(name+", before anything is forgotten", s.ack(r))
 	}
-	s.nowMs += tombstoneLifeMs
+	s.nowMs += outcomes.TombstoneLifeMs
 	late := s.ackOnce(0)
 	for name, r := range map[string]Receipt{"old": old, "newer": newer, "before": before, "at the horizon": atHorizon} {
 		v := s.ack(r)
@@ -99,7 +100,7 @@ func TestMemoryIsOfASubscription(t *testing.T) {
 	s := newStory(t, 1)
 	old, newer := s.settleTwice(0)
 	s.append(&codec.Subscribe{Sub: 2, Group: 1, Topic: someTopic, Starts: []uint64{0}}, holder{})
-	s.nowMs += 2 * tombstoneLifeMs
+	s.nowMs += 2 * outcomes.TombstoneLifeMs
 	worker := s.session()
 	_, number := s.table.Number()
 	s.append(&codec.Grant{Sub: 2, Number: number + 1, DeadlineMs: s.nowMs + second, Runs: []codec.GrantRun{{Kind: codec.RunNew, Count: 1}}}, worker)
@@ -117,9 +118,9 @@ func TestMemoryOfAllQueues(t *testing.T) {
 		settled = append(settled, newer)
 		s.nowMs += second
 	}
-	s.nowMs = settled[4].GrantMs + tombstoneLifeMs
+	s.nowMs = settled[4].GrantMs + outcomes.TombstoneLifeMs
 	s.ackOnce(0)
-	if n := s.table.Settled(); n != 4 {
+	if n := s.table.Endings.Len(); n != 4 {
 		t.Errorf("%d are remembered", n)
 	}
 	for i, r := range settled {
@@ -136,7 +137,7 @@ func TestMemoryOfAllQueues(t *testing.T) {
 // answers about that message are less precise, but still correct.
 func TestMemoryHasABound(t *testing.T) {
 	s := newStory(t, 2)
-	s.table.tombstones.max, s.shadow.tombstones.max = 10, 10
+	s.table.Endings.Max, s.shadow.Endings.Max = 10, 10
 	s.append(&codec.Subscribe{Sub: 2, Group: 1, Topic: someTopic, Starts: []uint64{0, 0}}, holder{})
 	quiet := s.session()
 	// The oldest tombstone of all belongs to a quiet group.
@@ -155,7 +156,7 @@ func TestMemoryHasABound(t *testing.T) {
 		s.nowMs += second
 		a, b := s.settleTwice(uint16(i % 2))
 		old, newer = append(old, a), append(newer, b)
-		if n := s.table.Settled(); n != min(i+2, 10) {
+		if n := s.table.Endings.Len(); n != min(i+2, 10) {
 			t.Fatalf("%d are kept after %d", n, i+1)
 		}
 	}
@@ -169,8 +170,8 @@ func TestMemoryHasABound(t *testing.T) {
 		}
 	}
 	s.expectOK("a single grant", s.ack(after))
-	if slot, _ := s.table.SlotOf(2); s.table.subs.At(slot).tombstones.count != 1 ||
-		s.table.subs.At(slot).horizonMs != -1 {
+	if slot, _ := s.table.SlotOf(2); s.table.Endings.LenOf(slot) != 1 ||
+		s.table.Endings.HorizonMs(slot) != -1 {
 		t.Error("a quiet group has paid for a busy one")
 	}
 }
@@ -217,7 +218,7 @@ func heapBytes() int64 {
 	return int64(m.HeapAlloc)
 }
 
-// TestBytesOfASettledMessage checks that a tombstone takes no more than SettledBytes, however far it is from the
+// TestBytesOfASettledMessage checks that a tombstone takes no more than TombstoneBytes, however far it is from the
 // others, and that the attempts at its message take no more than that again.
 func TestBytesOfASettledMessage(t *testing.T) {
 	const n = 64 << 10
@@ -227,13 +228,13 @@ func TestBytesOfASettledMessage(t *testing.T) {
 		table.OnViolation = func(what string) { t.Fatal(what) }
 		redeliver(table, n, spread)
 		took := heapBytes() - before
-		if table.Settled() != n || table.Unsettled() != 0 {
-			t.Fatalf("%d settled, %d unsettled", table.Settled(), table.Unsettled())
+		if table.Endings.Len() != n || table.Unsettled() != 0 {
+			t.Fatalf("%d settled, %d unsettled", table.Endings.Len(), table.Unsettled())
 		}
 		// The table keeps the memory of a batch in flight for the next batch.
 		inFlight := int64(redeliverBatch*spread*100 + 256<<10)
-		if took > n*2*SettledBytes+inFlight {
-			t.Errorf("one in %d redelivered: %d bytes each, stated are %d", spread, took/n, 2*SettledBytes)
+		if took > n*2*outcomes.TombstoneBytes+inFlight {
+			t.Errorf("one in %d redelivered: %d bytes each, stated are %d", spread, took/n, 2*outcomes.TombstoneBytes)
 		}
 		t.Logf("one in %d redelivered: %d bytes each", spread, took/n)
 		runtime.KeepAlive(table)
@@ -280,17 +281,22 @@ func TestBytesOfAFailingMessage(t *testing.T) {
 func TestForgettingIsBounded(t *testing.T) {
 	table := New()
 	table.OnViolation = func(what string) { t.Fatal(what) }
-	redeliver(table, 8*evictPerRecord, 1)
-	for before := table.Settled(); before > 0; before = table.Settled() {
-		table.Settle(&codec.Settle{Sub: 1}, tombstoneLifeMs)
-		if n := before - table.Settled(); n != evictPerRecord {
+	redeliver(table, 8*outcomes.EvictPerRecord, 1)
+	for before := table.Endings.Len(); before > 0; before = table.Endings.Len() {
+		table.Settle(&codec.Settle{Sub: 1}, outcomes.TombstoneLifeMs)
+		if n := before - table.Endings.Len(); n != outcomes.EvictPerRecord {
 			t.Fatalf("%d were forgotten by one record", n)
 		}
 	}
 	if err := auditAll(table); err != nil {
 		t.Fatal(err)
 	}
-	if table.index.Nodes() != 0 || table.tombstones.byKey.Chains() != 1 || table.tombstones.rows.Len() != 0 {
-		t.Errorf("%d nodes and %d chains hold nothing", table.index.Nodes(), table.tombstones.byKey.Chains())
+	if table.index.Nodes() != 0 || numTombstoneRows(table) != 0 {
+		t.Errorf("%d nodes and %d tombstones remain", table.index.Nodes(), numTombstoneRows(table))
 	}
+}
+
+func numTombstoneRows(table *Table) int {
+	n, _ := table.Endings.NumRows()
+	return n
 }

@@ -27,6 +27,14 @@ type Note struct {
 	Print              uint64 // fingerprint of the latest attempt's error, or 0 if it had none
 }
 
+// noteAt returns the note of e for reading, or nil if it has none.
+func (t *Table) noteAt(e *entry) *note {
+	if !e.hasNote {
+		return nil
+	}
+	return t.notes.rows.At(t.notes.find(e.cursor, e.offset))
+}
+
 func (t *Table) noteOf(e *entry) Note {
 	if !e.hasNote {
 		return Note{}
@@ -100,7 +108,9 @@ func (t *Table) History(r *codec.History, position uint64) {
 	}
 	i, e := t.lookup(slot, r.Queue, r.Offset)
 	if e == nil || !e.hasNote {
-		t.movePastAttempts(slot, r, position)
+		if int(r.Queue) < len(t.queues[slot]) && len(r.Attempts) > 0 {
+			t.Endings.MoveAttempts(t.queues[slot][r.Queue], r.Offset, r.Newest, position)
+		}
 		return
 	}
 	n := t.ensureNote(i)

@@ -24,6 +24,12 @@ import (
 // Moves returns the number of resets and filter changes since New.
 func (t *Table) Moves() uint64 { return t.moves }
 
+// ResetToken returns the newest fencing token at the latest reset of one of a subscription's queues, or 0 if there was
+// no reset. A result or output whose token is not above it belongs to an earlier run of its job.
+func (t *Table) ResetToken(slot uint32, queue uint16) uint64 {
+	return t.cursors.At(t.queues[slot][queue]).voidToken
+}
+
 // Reset applies a RESET record and returns the subscription's slot. ok is false if the record is invalid. begin must
 // return the first retained offset of a queue.
 func (t *Table) Reset(r *codec.Reset, stampMs int64, begin func(topic uint32, queue uint16) uint64) (slot uint32, ok bool) {
@@ -95,10 +101,10 @@ func (t *Table) CancelledFrom(slot uint32, starts []codec.NewStart) [][]uint64 {
 			return true
 		})
 	}
-	for at := t.subs.At(slot).tombstones.head; at != 0; at = t.tombstones.rows.At(at).next {
-		if m := t.tombstones.rows.At(at); m.mark() == codec.MarkCancelled {
-			if i := indexOf[t.cursors.At(m.cursorIndex()).queue] - 1; i >= 0 && m.offset >= starts[i].Next {
-				offsets[i] = append(offsets[i], m.offset)
+	for m := range t.Endings.Of(slot) {
+		if m.Mark() == codec.MarkCancelled {
+			if i := indexOf[t.cursors.At(m.Cursor()).queue] - 1; i >= 0 && m.Offset >= starts[i].Next {
+				offsets[i] = append(offsets[i], m.Offset)
 			}
 		}
 	}
@@ -116,7 +122,8 @@ func (t *Table) restartQueues(slot uint32, queues []codec.NewStart, dropDead boo
 	if len(old) == 0 {
 		return
 	}
-	t.garbage.subs = append(t.garbage.subs, droppedSub{t.detachTombstones(slot), old})
+	t.Endings.DropCursors(slot, func(ci uint32) bool { return t.cursors.At(ci).sub == 0 })
+	t.garbage.subs = append(t.garbage.subs, old)
 	t.garbage.cursors += len(old)
 	t.garbage.drops++
 }
@@ -192,34 +199,6 @@ func (t *Table) moveDead(from, to, i uint32) {
 	if key != 0 {
 		t.joinKey(i, key)
 	}
-}
-
-// detachTombstones removes the tombstones of replaced cursors from a subscription's list. It links them into a list of
-// their own and returns its head.
-func (t *Table) detachTombstones(slot uint32) (first uint32) {
-	s := t.subs.Mut(slot)
-	var kept, gone list
-	for i := s.tombstones.head; i != 0; {
-		m := t.tombstones.rows.Mut(i)
-		next := m.next
-		m.next = 0
-		l := &kept
-		if t.cursors.At(m.cursorIndex()).sub == 0 {
-			l = &gone
-		}
-		if l.tail != 0 {
-			t.tombstones.rows.Mut(l.tail).next = i
-		} else {
-			l.head = i
-		}
-		l.tail = i
-		l.count++
-		i = next
-	}
-	s.tombstones = kept
-	t.tombstones.live -= int(gone.count)
-	t.tombstones.bySize.resize(slot, kept.count)
-	return gone.head
 }
 
 // ResetRange counts the effects of resetting one queue to an offset.

@@ -21,7 +21,7 @@ func (s *story) wantResults(when string, receipts []Receipt, want ...bool) {
 	for _, table := range []*Table{s.table, s.loaded()} {
 		slot, _ := table.SlotOf(receipts[0].Sub)
 		for i, r := range receipts {
-			if x, ok := table.ResultOf(slot, r.ID, s.nowMs); ok != want[i] || ok && x.Offset != r.Offset {
+			if x, ok := table.Results.Of(slot, r.ID, s.nowMs); ok != want[i] || ok && x.Offset != r.Offset {
 				s.t.Errorf("%s: message %d has the result %+v (%v)", when, i, x, ok)
 			}
 		}
@@ -30,7 +30,7 @@ func (s *story) wantResults(when string, receipts []Receipt, want ...bool) {
 
 func TestResultsAreForgottenByAgeAndByNumber(t *testing.T) {
 	s := newStory(t, 1)
-	s.table.results.max, s.shadow.results.max = 3, 3
+	s.table.Results.Max, s.shadow.Results.Max = 3, 3
 	worker := s.session()
 	var done []Receipt
 	for range 4 {
@@ -43,14 +43,14 @@ func TestResultsAreForgottenByAgeAndByNumber(t *testing.T) {
 	s.wantResults("after a day", done, false, false, false, true)
 	s.send(0, 1)
 	s.ack(s.pop1(worker, 30*second))
-	if n := s.table.Results(); n != 1 {
+	if n := s.table.Results.Len(); n != 1 {
 		t.Errorf("%d results take memory after the next ack", n)
 	}
 
 	s.table.Drop(0, done[0].Topic)
 	s.table.Advance(s.nowMs, 100, nil)
-	if err := s.table.Audit(); err != nil || s.table.results.rows.Len() != 0 {
-		t.Errorf("%d rows remain of a deleted topic: %v", s.table.results.rows.Len(), err)
+	if err := s.table.Audit(); err != nil || s.table.Results.FreeDropped(0) {
+		t.Errorf("rows remain of a deleted topic: %v", err)
 	}
 }
 

@@ -61,7 +61,7 @@ func (t *Table) Retain(topic uint32, queue uint16, before, begin uint64, stampMs
 			t.drop(ci, offset, stampMs)
 		}
 		t.dropUpTo(ci, begin)
-		t.expireTombstones(slot, stampMs)
+		t.Endings.Expire(slot, stampMs)
 	}
 }
 
@@ -71,7 +71,7 @@ func (t *Table) DropMessage(topic uint32, queue uint16, offset uint64, stampMs i
 	for _, slot := range t.ofTopic[topic] {
 		if int(queue) < len(t.queues[slot]) && t.IsUnsettled(slot, queue, offset) {
 			t.drop(t.queues[slot][queue], offset, stampMs)
-			t.expireTombstones(slot, stampMs)
+			t.Endings.Expire(slot, stampMs)
 		}
 	}
 }

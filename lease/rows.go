@@ -9,6 +9,7 @@ import (
 	"github.com/leasemq/leasemq/internal/container/radix"
 	"github.com/leasemq/leasemq/internal/container/slab"
 	"github.com/leasemq/leasemq/internal/state/keytable"
+	"github.com/leasemq/leasemq/internal/state/outcomes"
 )
 
 // View is a frozen copy of a Table, from which another goroutine can write a snapshot without the journal lock.
@@ -17,10 +18,9 @@ type View struct {
 	cursors      *slab.Slab[cursor]
 	entries      *slab.Slab[entry]
 	popMarks     *slab.Slab[popMark]
-	tombstones   *slab.Slab[tombstone]
-	results      *slab.Slab[result]
+	endings      *outcomes.EndingsView
+	results      *outcomes.ResultsView
 	notes        *slab.Slab[note]
-	past         *slab.Slab[pastAttempts]
 	index        radix.Index
 	epochs       []epochSpan
 	firstPopMark []uint32
@@ -34,10 +34,9 @@ type View struct {
 func (t *Table) Freeze() *View {
 	return &View{
 		subs: t.subs.Freeze(), cursors: t.cursors.Freeze(), entries: t.entries.Freeze(), popMarks: t.popMarks.Freeze(),
-		tombstones: t.tombstones.rows.Freeze(), notes: t.notes.rows.Freeze(), past: t.past.rows.Freeze(),
+		endings: t.Endings.Freeze(), results: t.Results.Freeze(), notes: t.notes.rows.Freeze(),
 		index: t.index.Freeze(), NextSub: t.nextSub,
-		results: t.results.rows.Freeze(),
-		epochs:  slices.Clone(t.epochs), firstPopMark: slices.Clone(t.firstPopMark), keys: t.Keys.Freeze(),
+		epochs: slices.Clone(t.epochs), firstPopMark: slices.Clone(t.firstPopMark), keys: t.Keys.Freeze(),
 	}
 }
 
@@ -47,10 +46,9 @@ func (t *Table) Thaw() {
 	t.cursors.Thaw()
 	t.entries.Thaw()
 	t.popMarks.Thaw()
-	t.tombstones.rows.Thaw()
-	t.results.rows.Thaw()
+	t.Endings.Thaw()
+	t.Results.Thaw()
 	t.notes.rows.Thaw()
-	t.past.rows.Thaw()
 	t.Keys.Thaw()
 	t.index.Thaw()
 }
@@ -94,7 +92,7 @@ func (v *View) Rows(sessionID func(slot uint32) uint64, emit func(kind codec.Row
 	for _, slot := range slots {
 		list := cursors[slot]
 		slices.SortFunc(list, func(a, b uint32) int { return cmp.Compare(v.cursors.At(a).queue, v.cursors.At(b).queue) })
-		w.subscription(v.subs.At(slot), list)
+		w.subscription(slot, list)
 	}
 	w.notes()
 	w.retried()
@@ -126,8 +124,11 @@ func (w *rowWriter) row(kind codec.RowKind, b []byte) bool {
 	return w.err == nil
 }
 
-func (w *rowWriter) subscription(s *sub, cursors []uint32) {
-	row := codec.SubscriptionRow{Sub: s.id, Group: s.group, Topic: s.topic, HorizonMs: s.horizonMs, Filter: s.filter[:s.nTags]}
+func (w *rowWriter) subscription(slot uint32, cursors []uint32) {
+	s := w.v.subs.At(slot)
+	row := codec.SubscriptionRow{
+		Sub: s.id, Group: s.group, Topic: s.topic, HorizonMs: w.v.endings.HorizonMs(slot), Filter: s.filter[:s.nTags],
+	}
 	w.row(codec.RowSubscription, row.Append(w.buf))
 	for _, i := range cursors {
 		c := w.v.cursors.At(i)
@@ -148,9 +149,9 @@ func (w *rowWriter) subscription(s *sub, cursors []uint32) {
 		w.flushShortened()
 		w.keys(i)
 	}
-	w.results(s)
-	w.tombstones(s.tombstones.head)
-	w.endings(s, cursors)
+	w.results(slot)
+	w.tombstones(slot)
+	w.endings(slot, cursors)
 }
 
 func (w *rowWriter) message(e *entry) bool {
@@ -215,19 +216,23 @@ func (w *rowWriter) ready(head uint32) {
 	}
 }
 
-// tombstones writes the list of tombstones that begins at head, oldest first.
-func (w *rowWriter) tombstones(head uint32) {
+// tombstones writes the tombstones of a subscription, oldest first.
+func (w *rowWriter) tombstones(slot uint32) {
 	var row codec.SettledRow
-	for i := head; i != 0 && w.err == nil; {
-		m := w.v.tombstones.At(i)
+	for m := range w.v.endings.Of(slot) {
 		row.Messages = append(row.Messages, codec.SettledMessage{
-			Queue: w.v.cursors.At(m.cursorIndex()).queue, Offset: m.offset, Token: m.token, SinceMs: m.sinceMs,
-			Lost: m.notAcked(),
+			Queue: w.v.cursors.At(m.Cursor()).queue, Offset: m.Offset, Token: m.Token, SinceMs: m.SinceMs,
+			Lost: m.NotAcked(),
 		})
-		if i = m.next; i == 0 || len(row.Messages) == codec.MaxSettledRow {
-			w.row(codec.RowSettled, row.Append(w.buf))
+		if len(row.Messages) == codec.MaxSettledRow {
+			if !w.row(codec.RowSettled, row.Append(w.buf)) {
+				return
+			}
 			row.Messages = row.Messages[:0]
 		}
+	}
+	if len(row.Messages) > 0 {
+		w.row(codec.RowSettled, row.Append(w.buf))
 	}
 }
 

@@ -107,8 +107,8 @@ func TestSettledMessagesOfBothVersions(t *testing.T) {
 		if err := auditAll(table); err != nil {
 			t.Errorf("version %d: %v", version, err)
 		}
-		if table.Settled() != 13 || table.Hash(bySlot) != s.table.Hash(bySlot) {
-			t.Errorf("version %d: %d settled messages, another hash", version, table.Settled())
+		if table.Endings.Len() != 13 || table.Hash(bySlot) != s.table.Hash(bySlot) {
+			t.Errorf("version %d: %d settled messages, another hash", version, table.Endings.Len())
 		}
 		for i := range old {
 			s.expect("a receipt that did not settle it", table.CheckAck(&old[i]), protocol.AlreadySettled, protocol.ReasonSettled)

@@ -220,12 +220,12 @@ func TestDrop(t *testing.T) {
 			if _, ok := s.table.Find(someGroup, someTopic); ok {
 				t.Error("it is there still")
 			}
-			if n := s.table.Held(worker.slot); n != 1 || s.table.Unsettled() != 1 || s.table.Settled() != 0 || s.table.Cursors() != 1 {
-				t.Errorf("%d held, %d unsettled, %d settled, %d cursors", n, s.table.Unsettled(), s.table.Settled(), s.table.Cursors())
+			if n := s.table.Held(worker.slot); n != 1 || s.table.Unsettled() != 1 || s.table.Endings.Len() != 0 || s.table.Cursors() != 1 {
+				t.Errorf("%d held, %d unsettled, %d settled, %d cursors", n, s.table.Unsettled(), s.table.Endings.Len(), s.table.Cursors())
 			}
 			s.advance(1) // frees their memory
 			if s.table.entries.Len() != 1 || s.table.wheel.Len() != 1 || s.table.cursors.Len() != 1 ||
-				s.table.tombstones.rows.Len() != 0 {
+				numTombstoneRows(s.table) != 0 {
 				t.Errorf("%d entries, %d timers, %d cursors", s.table.entries.Len(), s.table.wheel.Len(), s.table.cursors.Len())
 			}
 			s.expect("ack", s.ack(got[4]), protocol.Stale, protocol.ReasonReset)

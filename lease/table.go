@@ -7,6 +7,7 @@
 // ready. A blocked message (exported as Parked) waits for its key and has never been delivered.
 //
 // Package internal/state/keytable decides which keys may start a message, and holds the blocked messages.
+// Package internal/state/outcomes remembers the endings and the results of finished messages.
 //
 // Only log records change the state of a Table, through the methods in apply.go and related files. The same code runs
 // during normal operation and during recovery. The Check methods (check.go) read the table to decide what a record
@@ -17,7 +18,7 @@
 //   - Every unfinished message below next is blocked or has an entry. A message at or above next has an entry only if a
 //     record named it early, for example through the receipt of a grant that a crash lost.
 //   - No finished message below next has an entry. The entry is replaced by a small tombstone that expires later,
-//     unless the message was acked with the only receipt that it ever had (settled.go).
+//     unless the message was acked with the only receipt that it ever had.
 //   - A leased entry is on its holder's list exactly once, and has a timer that fires no later than the lease ends. A
 //     requeued entry has a timer until it is due, and is then indexed as ready.
 //   - The fencing token of an entry only increases.
@@ -44,21 +45,16 @@ import (
 	"github.com/leasemq/leasemq/internal/container/slab"
 	"github.com/leasemq/leasemq/internal/container/timingwheel"
 	"github.com/leasemq/leasemq/internal/state/keytable"
+	"github.com/leasemq/leasemq/internal/state/outcomes"
 )
 
 // sub is a subscription: one group reading one topic. The group's first pop of the topic creates it.
 type sub struct {
-	id     uint32
-	group  uint32
-	topic  uint32
-	nTags  uint32
-	filter [codec.MaxFilterTags]uint64
-	// tombstones lists the tombstones of finished messages, oldest first. The list is singly linked.
-	tombstones list
-	// results lists the results of its messages, oldest first. The list is singly linked.
-	results list
-	// horizonMs is the latest finish time of any tombstone that has been discarded, or -1 if none has.
-	horizonMs int64
+	id        uint32
+	group     uint32
+	topic     uint32
+	nTags     uint32
+	filter    [codec.MaxFilterTags]uint64
 	leased    uint64
 	requeued  uint64
 	suspended uint64 // those among requeued that are suspended; derived
@@ -123,10 +119,11 @@ type Table struct {
 	nextSub      uint32
 	popMarks     *slab.Slab[popMark]
 	firstPopMark []uint32 // head of each session's list of pop marks, by session slot
-	tombstones   tombstoneSet
-	results      resultSet
 	notes        rowMap[note, *note]
-	past         rowMap[pastAttempts, *pastAttempts]
+
+	// Endings has the tombstones of finished messages, and Results their results. Only this package adds to them.
+	Endings *outcomes.Endings
+	Results *outcomes.Results
 
 	// Keys holds the order, the limits and the rates of keys and groups. Rules change through SetKeyRules and
 	// ApplyKeyLimit, and only this package reports messages to it (keys.go).
@@ -191,22 +188,21 @@ type Table struct {
 // New returns an empty table whose clock is at zero.
 func New() *Table {
 	t := &Table{
-		subs:       slab.New[sub](),
-		cursors:    slab.New[cursor](),
-		entries:    slab.New[entry](),
-		popMarks:   slab.New[popMark](),
-		index:      radix.New(),
-		nextSub:    1,
-		tombstones: newTombstoneSet(),
-		results:    newResultSet(),
-		notes:      newRowMap[note](),
-		past:       newRowMap[pastAttempts](),
-		wheel:      timingwheel.New(0),
-		byID:       map[uint32]uint32{},
-		byPair:     map[uint64]uint32{},
-		ofTopic:    map[uint32][]uint32{},
-		ofGroup:    map[uint32][]uint32{},
+		subs:     slab.New[sub](),
+		cursors:  slab.New[cursor](),
+		entries:  slab.New[entry](),
+		popMarks: slab.New[popMark](),
+		index:    radix.New(),
+		nextSub:  1,
+		Results:  outcomes.NewResults(),
+		notes:    newRowMap[note](),
+		wheel:    timingwheel.New(0),
+		byID:     map[uint32]uint32{},
+		byPair:   map[uint64]uint32{},
+		ofTopic:  map[uint32][]uint32{},
+		ofGroup:  map[uint32][]uint32{},
 	}
+	t.Endings = outcomes.NewEndings(func(ci uint32, offset uint64) { t.cursors.Mut(ci).forgetEndingsBelow(offset + 1) })
 	t.Keys = keytable.New(keyOwner{t}, entryLinks{t.entries})
 	return t
 }
@@ -458,6 +454,23 @@ func (t *Table) violate(format string, args ...any) {
 	}
 }
 
+// noteChanged calls OnChanged and OnEnded for a message of cursor c.
+func (t *Table) noteChanged(c *cursor, offset uint64, ended bool) {
+	if t.OnChanged != nil {
+		t.OnChanged(c.sub, c.queue, offset, ended)
+	}
+	if ended && t.OnEnded != nil {
+		t.OnEnded(c.sub, c.queue, offset)
+	}
+}
+
+// noteDropped calls OnDropped for the offsets [from, end) of cursor c.
+func (t *Table) noteDropped(c *cursor, from, end uint64) {
+	if t.OnDropped != nil {
+		t.OnDropped(c.sub, c.queue, from, end)
+	}
+}
+
 // NextTimer returns a lower bound of the lease-clock time at which Advance or Keys.DueKeyHolds has work. ok is false if
 // no timer is set.
 func (t *Table) NextTimer() (atMs int64, ok bool) {
@@ -498,7 +511,7 @@ func (t *Table) Advance(nowMs int64, limit int, proposals []codec.ReleaseEntry) 
 		}
 	})
 	more = t.Keys.Advance(nowMs, limit) || more
-	more = t.freeDroppedResults(limit) || more
+	more = t.Results.FreeDropped(limit) || more
 	return proposals, t.freeGarbage(limit) || more
 }
 

@@ -29,6 +29,6 @@ func (t *Table) Trim(topic uint32, queue uint16, from, begin uint64, stampMs int
 			t.drop(ci, offset, stampMs)
 		}
 		t.dropUpTo(ci, begin)
-		t.expireTombstones(slot, stampMs)
+		t.Endings.Expire(slot, stampMs)
 	}
 }

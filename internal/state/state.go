@@ -240,7 +240,7 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 	case *codec.TimedResult:
 		st.applyResult(h, &r.Result)
 	case *codec.ResultCopy:
-		st.Leases.MoveResult(r, h.Position)
+		st.Leases.Results.Move(r, h.Position)
 	case *codec.Change:
 		st.changeLeases(h, r)
 	case *codec.Expire:
@@ -389,7 +389,7 @@ func (st *State) applyGroup(h *codec.Header, r *codec.Group) {
 		st.Leases.Drop(r.ID, 0)
 		st.former.forget(r.ID, func(string) bool { return true })
 		st.Leases.Keys.DropRules(r.ID)
-		st.Leases.KeepResultsFor(r.ID, protocol.DefaultKeepResultsMs, h.LeaseMs)
+		st.Leases.Results.KeepFor(r.ID, st.Leases.SubsOfGroup(r.ID), protocol.DefaultKeepResultsMs, h.LeaseMs)
 		st.Sources.drop(r.ID, 0)
 		st.TaskGroups.dropGroup(r.ID)
 	}
@@ -455,7 +455,7 @@ func (st *State) applyKeyOverride(r *codec.KeyOverride, stampMs int64) {
 // setKeepResults passes the time for which a group keeps results to the lease table.
 func (st *State) setKeepResults(group uint32, stampMs int64) {
 	if g, ok := st.Sessions.GroupByID(group); ok {
-		st.Leases.KeepResultsFor(group, g.Rules.KeepResultsMs, stampMs)
+		st.Leases.Results.KeepFor(group, st.Leases.SubsOfGroup(group), g.Rules.KeepResultsMs, stampMs)
 	}
 }
 

@@ -81,7 +81,7 @@ func (rd *Reader) isDoneAtFirstAttempt(slot uint32, found *FoundMessage, l *leas
 	// The lease clock stops while the broker is down, so this estimate of the message's birth can only be too early.
 	const roundingMs = 1000
 	bornMs := nowMs - (rd.DelayNowMs() - found.BornMs) - roundingMs
-	return !l.Known && l.Ending == protocol.EndingDone && rd.State.Leases.KeepsTombstonesSince(slot, bornMs)
+	return !l.Known && l.Ending == protocol.EndingDone && rd.State.Leases.Endings.KeepsAllSince(slot, bornMs)
 }
 
 // CountedInGroup reports whether the counts of attempts that StateInGroup returns are known.

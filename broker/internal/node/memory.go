@@ -8,6 +8,7 @@ import (
 	"runtime/debug"
 
 	"github.com/leasemq/leasemq/broker/internal/stats"
+	"github.com/leasemq/leasemq/internal/state/outcomes"
 	"github.com/leasemq/leasemq/lease"
 )
 
@@ -95,8 +96,8 @@ func (rd *Reader) stateBytes() (sum int64) {
 	for _, part := range [...]struct{ count, bytes int }{
 		{leases.Tracked() + leases.Suspended() + leases.Dead(), 93},
 		{leases.Notes(), 65},
-		{leases.Settled(), 2 * lease.SettledBytes}, // with its past attempts
-		{leases.Results(), 56},
+		{leases.Endings.Len(), 2 * outcomes.TombstoneBytes}, // with its past attempts
+		{leases.Results.Len(), 56},
 		{leases.Keys.Parked(), 9},
 		{leases.Aside(), 100}, // only the leader has these, and they shrink when it restarts
 		{leases.Keys.KeyQueues(), keyQueueBytes},

@@ -7,6 +7,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/broker/internal/stats"
 	"github.com/leasemq/leasemq/codec"
+	"github.com/leasemq/leasemq/internal/state/outcomes"
 	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -115,9 +116,9 @@ func (qs *Queries) stateStats() []protocol.Stat {
 	add("leases", uint64(leased))
 	add("messages_unsettled", uint64(qs.State.Leases.Unsettled()))
 	add("messages_waiting", uint64(qs.State.Leases.Unsettled()-leased))
-	add("settled_kept", uint64(qs.State.Leases.Settled()))
-	add("settled_kept_bytes", uint64(qs.State.Leases.Settled()*lease.SettledBytes))
-	add("limit_settled_kept_bytes", lease.MaxSettledBytes)
+	add("settled_kept", uint64(qs.State.Leases.Endings.Len()))
+	add("settled_kept_bytes", uint64(qs.State.Leases.Endings.Len()*outcomes.TombstoneBytes))
+	add("limit_settled_kept_bytes", outcomes.MaxTombstoneBytes)
 	add("messages_suspended", uint64(qs.State.Leases.Suspended()))
 	add("suspensions", s.Suspensions.Load())
 	add("steps", uint64(qs.State.Steps.Len()))
@@ -125,7 +126,7 @@ func (qs *Queries) stateStats() []protocol.Stat {
 	add("signals", s.Signals.Load())
 	add("signals_unread", s.SignalsUnread.Load())
 	add("steps_finished", uint64(qs.State.Steps.NumFinishedSteps()))
-	add("results_kept", uint64(qs.State.Leases.Results()))
+	add("results_kept", uint64(qs.State.Leases.Results.Len()))
 	add("results_stored", s.ResultsStored.Load())
 	add("results_discarded", s.ResultsDiscarded.Load())
 	add("output_refused", s.OutputRefused.Load())

@@ -9,6 +9,7 @@ import (
 	"github.com/leasemq/leasemq/consumequeue"
 	"github.com/leasemq/leasemq/delay"
 	"github.com/leasemq/leasemq/internal/state"
+	"github.com/leasemq/leasemq/internal/state/outcomes"
 	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/storage/retention/plan"
 	"github.com/leasemq/leasemq/lease"
@@ -199,7 +200,7 @@ func (r *Retention) addResults(set backlogSet, frontEnd uint64) {
 		inFront   uint64
 	}
 	all := map[plan.BacklogName]*results{}
-	_ = r.eachResult(r.wholeLog(), func(x lease.PlacedResult) error {
+	_ = r.eachResult(r.wholeLog(), func(x outcomes.PlacedResult) error {
 		name := plan.BacklogName{Kind: plan.KeptResults, Group: x.Group, Topic: x.Topic}
 		own := all[name]
 		if own == nil {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/state"
+	"github.com/leasemq/leasemq/internal/state/outcomes"
 	"github.com/leasemq/leasemq/internal/storage/history"
 	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/storage/retention/plan"
@@ -27,13 +28,13 @@ func endsOf(begins []codec.QueueBegin) queueEnds {
 }
 
 // eachResult calls visit, without the lock, with each result in s that has not expired, until visit fails.
-func (r *Retention) eachResult(s segment, visit func(lease.PlacedResult) error) error {
-	var list []lease.PlacedResult
+func (r *Retention) eachResult(s segment, visit func(outcomes.PlacedResult) error) error {
+	var list []outcomes.PlacedResult
 	for from, more := uint32(0), true; more; more = from != 0 {
 		list = list[:0]
 		r.Hold(func(tx *journal.Tx) {
-			from = tx.State.Leases.EachResultBetween(s.first, s.end, r.Journal.Lease.Now(), from, measureBatch,
-				func(x lease.PlacedResult) { list = append(list, x) })
+			from = tx.State.Leases.Results.EachBetween(s.first, s.end, r.Journal.Lease.Now(), from, measureBatch,
+				func(x outcomes.PlacedResult) { list = append(list, x) })
 		})
 		for _, x := range list {
 			if err := visit(x); err != nil {
@@ -47,7 +48,7 @@ func (r *Retention) eachResult(s segment, visit func(lease.PlacedResult) error) 
 // resultBytes estimates the size of copies of those results.
 func (r *Retention) resultBytes(s segment) int64 {
 	var results sample[uint64]
-	_ = r.eachResult(s, func(x lease.PlacedResult) error { results.add(x.Position); return nil })
+	_ = r.eachResult(s, func(x outcomes.PlacedResult) error { results.add(x.Position); return nil })
 	return results.total(r.resultSize)
 }
 
@@ -105,7 +106,7 @@ func (d *deletion) moveResults() error {
 		return nil
 	}
 	reader := history.Reader{Log: d.r.log}
-	return d.r.eachResult(d.segment, func(x lease.PlacedResult) error { return d.moveResult(&reader, x.Position) })
+	return d.r.eachResult(d.segment, func(x outcomes.PlacedResult) error { return d.moveResult(&reader, x.Position) })
 }
 
 // moveResult copies the result at a log position forward.

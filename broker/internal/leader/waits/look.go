@@ -60,7 +60,7 @@ func (ws *Waits) look(w *wait, d *draft) (step, error) {
 	var out *output
 	if sub != nil {
 		out = ws.outputs.byJob[outputKey{sub.ID, w.id}]
-		if kept, ok := ws.State.Leases.ResultOf(sub.Slot, w.id, w.arrivedMs); ok {
+		if kept, ok := ws.State.Leases.Results.Of(sub.Slot, w.id, w.arrivedMs); ok {
 			d.result = &kept
 			w.locateDelivered(kept.Queue, kept.Offset)
 		} else if out != nil {
@@ -260,7 +260,7 @@ func (ws *Waits) describe(w *wait, d *draft, sub *lease.Sub, out *output, nowMs 
 	l := ws.State.Leases.Look(sub.Slot, w.found.Queue, w.found.Offset)
 	d.Attempt, d.Ending = ws.StateInGroup(sub.Slot, &w.found, nowMs, 0).Attempt, l.Ending
 	if d.result != nil && !l.Known && l.Ending == protocol.EndingDone &&
-		ws.State.Leases.KeepsTombstonesSince(sub.Slot, d.result.SinceMs) {
+		ws.State.Leases.Endings.KeepsAllSince(sub.Slot, d.result.SinceMs) {
 		d.Attempt = 1 // StateInGroup cannot tell, because the message's tag and birth were not read
 	}
 	switch {

@@ -121,7 +121,7 @@ func (ws *Waits) wasDropped(m state.MessageName) bool {
 func (ws *Waits) findTopicOfResult(w *wait) bool {
 	ws.Lock()
 	defer ws.Unlock()
-	w.topic = ws.State.Leases.TopicOfResult(w.id, w.arrivedMs)
+	w.topic = ws.State.Leases.Results.TopicOf(w.id, w.arrivedMs)
 	return w.topic != 0
 }
 
@@ -201,7 +201,7 @@ func (ws *Waits) readResult(w *wait, kept *codec.KeptResult) (codec.ResultCopy, 
 		}
 		ws.Hold(func(*journal.Tx) {
 			if slot, ok := ws.State.Leases.SlotOf(w.sub); ok {
-				if now, ok := ws.State.Leases.ResultOf(slot, w.id, w.arrivedMs); ok && now.SinceMs == kept.SinceMs {
+				if now, ok := ws.State.Leases.Results.Of(slot, w.id, w.arrivedMs); ok && now.SinceMs == kept.SinceMs {
 					position = now.Position
 				}
 			}
