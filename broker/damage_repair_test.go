@@ -158,7 +158,7 @@ func TestDamagedMessagesArePassedWhateverTheIndexHas(t *testing.T) {
 				x.tags = tags
 				x.takeFor(30*time.Second, n)
 				x.wantAllBut(n, 100, n-1)
-				if pos := m.e.node.State.Leases.Position(m.e.node.State.Leases.Subs()[0], 0); pos.Next != n || pos.Unreadable != 2 || pos.Skipped != 0 || m.mends.count() > 1 {
+				if pos := m.e.node.State.Leases.Position(m.e.node.State.Leases.Subs.All()[0], 0); pos.Next != n || pos.Unreadable != 2 || pos.Skipped != 0 || m.mends.count() > 1 {
 					t.Errorf("the cursor is %+v, %d scans", pos, m.mends.count())
 				}
 				// and after a restart for another group as well.

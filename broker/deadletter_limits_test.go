@@ -169,7 +169,7 @@ func TestDamagedAttemptsAreToldOnce(t *testing.T) {
 	r.fill(c, "old", 1)
 	r.commit()
 	at := c.dead(protocol.ListDeadRequest{Group: "g"})[0]
-	sub := r.e.node.State.Leases.Subs()[0]
+	sub := r.e.node.State.Leases.Subs.All()[0]
 	f, err := os.OpenFile(filepath.Join(r.o.Dir, "log", fmt.Sprintf("%020d.log", 0)), os.O_WRONLY, 0)
 	if err != nil {
 		t.Fatal(err)

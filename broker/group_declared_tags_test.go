@@ -113,7 +113,7 @@ func (f *deployment) forgetSourceOfFilter() {
 	var err error
 	f.e.node.Hold(func(tx *journal.Tx) {
 		g, _ := tx.State.Sessions.GroupNamed("g")
-		sub := tx.State.Leases.At(tx.State.Leases.SubsOfGroup(g.ID)[0])
+		sub := tx.State.Leases.At(tx.State.Leases.Subs.OfGroup(g.ID)[0])
 		_, err = tx.Write(journal.Need{Bytes: 4096}, func(tx *journal.Tx) { tx.Append(&codec.Sources{Group: g.ID, Topic: sub.Topic}) })
 	})
 	if err != nil {

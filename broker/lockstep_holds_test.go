@@ -61,7 +61,7 @@ func (d *lockstep) observe() {
 	table := sec.State.Leases
 	for _, g := range d.m.groups {
 		for _, sub := range g.subs {
-			slot, _ := table.SlotOf(sub.id)
+			slot, _ := table.Subs.SlotOf(sub.id)
 			sub.cursors = map[uint16]uint64{}
 			for q := range uint16(len(sub.starts)) {
 				sub.cursors[q] = table.Position(slot, q).Next

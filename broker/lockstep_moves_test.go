@@ -64,7 +64,7 @@ func (d *lockstep) cursorsOf(group, topic string) (sub *modelSub, next []uint64)
 	}
 	sec := d.e.enter()
 	defer sec.Unlock()
-	slot, _ := sec.State.Leases.SlotOf(sub.id)
+	slot, _ := sec.State.Leases.Subs.SlotOf(sub.id)
 	for q := range sub.starts {
 		next = append(next, sec.State.Leases.Position(slot, uint16(q)).Next)
 	}
@@ -75,7 +75,7 @@ func (d *lockstep) cursorsOf(group, topic string) (sub *modelSub, next []uint64)
 func (d *lockstep) blockedOffsets(sub *modelSub) []map[uint64]bool {
 	sec := d.e.enter()
 	defer sec.Unlock()
-	slot, _ := sec.State.Leases.SlotOf(sub.id)
+	slot, _ := sec.State.Leases.Subs.SlotOf(sub.id)
 	list := make([]map[uint64]bool, len(sub.starts))
 	for q := range list {
 		list[q] = map[uint64]bool{}

@@ -70,7 +70,7 @@ func (d *lockstep) compareBacklog(row *protocol.Backlog, queues []modelBacklog, 
 // compareWaitingJobs checks that the table calls as many jobs of each key blocked as the model. WAIT reports that verdict.
 func (d *lockstep) compareWaitingJobs(g *modelGroup, topic string, queues []modelBacklog) {
 	table := d.e.node.State.Leases
-	slot, _ := table.SlotOf(g.subs[topic].id)
+	slot, _ := table.Subs.SlotOf(g.subs[topic].id)
 	for _, b := range queues {
 		for key, jobs := range b.waiting {
 			ready := slices.DeleteFunc(slices.Clone(jobs), func(at modelPlace) bool { return table.WaitsForKey(slot, at.queue, at.offset) })
@@ -223,7 +223,7 @@ func (d *lockstep) expectedMetrics(group, topic string) GroupFigures {
 		}
 	}
 	sub, state := d.m.groups[group].subs[topic], d.e.node.State
-	slot, _ := state.Leases.SlotOf(sub.id)
+	slot, _ := state.Leases.Subs.SlotOf(sub.id)
 	for q, queue := range d.m.topics[topic].queues {
 		next := state.Leases.Position(slot, uint16(q)).Next
 		for i, message := range queue {

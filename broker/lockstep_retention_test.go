@@ -22,7 +22,7 @@ func (d *lockstep) stepKeep() {
 	sec := d.e.enter()
 	defer sec.Unlock()
 	table := sec.State.Leases
-	slot, _ := table.SlotOf(sub.id)
+	slot, _ := table.Subs.SlotOf(sub.id)
 	q := uint16(d.rnd.IntN(table.Queues(slot)))
 	next := table.Position(slot, q).Next
 	end := min(next+uint64(1+d.rnd.IntN(8)), uint64(len(d.m.topics[topic].queues[q])))

@@ -139,7 +139,7 @@ func (d *lockstep) compare() {
 		}
 		d.wantEqual("leases of a session", int(d.e.node.State.Leases.Held(got.Slot)), d.m.leaseCount(id))
 		for n, slot := range s.slots {
-			mark := d.e.node.State.Leases.PopMark(got.Slot, n)
+			mark := d.e.node.State.Leases.PopMarks.At(got.Slot, n)
 			d.wantEqual("a pop slot", [2]uint64{mark.Sequence, mark.Token}, [2]uint64{slot.sequence, slot.token})
 		}
 	}
@@ -156,7 +156,7 @@ func (d *lockstep) compareSub(group, topic string, sub *modelSub) {
 	}
 	leased, waiting := d.m.counts(group, topic)
 	d.wantEqual("counts of a subscription", [2]uint64{at.Leased, at.Waiting}, [2]uint64{leased, waiting})
-	d.wantEqual("dead letters of a subscription", int(table.DeadOf(at.Slot)), len(d.m.deadPlaces(group, topic)))
+	d.wantEqual("dead letters of a subscription", int(table.At(at.Slot).Dead), len(d.m.deadPlaces(group, topic)))
 	for q, queue := range d.m.topics[topic].queues {
 		pos := table.Position(at.Slot, uint16(q))
 		ready := map[uint64]bool{}

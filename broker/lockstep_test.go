@@ -169,11 +169,11 @@ func newLockstep(t *testing.T, seed uint64) *lockstep {
 	d.m.machineMs = func() int64 { return d.clock.mono.Milliseconds() }
 	d.m.isConnected = func(session uint64) bool { return d.e.front.IsConnected(session) }
 	d.m.cursorHasPassed = func(r modelReceipt) bool {
-		slot, ok := d.e.node.State.Leases.SlotOf(r.sub)
+		slot, ok := d.e.node.State.Leases.Subs.SlotOf(r.sub)
 		return ok && r.at.offset < d.e.node.State.Leases.Position(slot, r.at.queue).Next
 	}
 	d.m.knowsKey = func(r modelReceipt) bool {
-		slot, ok := d.e.node.State.Leases.SlotOf(r.sub)
+		slot, ok := d.e.node.State.Leases.Subs.SlotOf(r.sub)
 		return ok && d.e.node.State.Leases.KnowsKey(slot, r.at.queue, r.at.offset)
 	}
 	d.rig = newRig(t, func(o *Options) {

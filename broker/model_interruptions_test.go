@@ -86,7 +86,7 @@ type modelRandomWait struct {
 func (d *lockstep) observeCrashes() {
 	for _, w := range d.m.randomWaits {
 		if e := w.entry; e.state == modelRequeued {
-			slot, _ := d.e.node.State.Leases.SlotOf(w.job.sub)
+			slot, _ := d.e.node.State.Leases.Subs.SlotOf(w.job.sub)
 			chosenMs := d.e.node.State.Leases.Look(slot, w.job.at.queue, w.job.at.offset).AtMs
 			if chosenMs < e.endMs || chosenMs > w.latestMs {
 				d.fail("the crashed job at %v waits until %d, want %d to %d", w.job.at, chosenMs, e.endMs, w.latestMs)

@@ -202,11 +202,11 @@ func TestPopNumbersEndWithTheSession(t *testing.T) {
 		if len(p.Rows) != 1 {
 			t.Fatalf("got %d", len(p.Rows))
 		}
-		if n := r.e.node.State.Leases.Marks(); n != 1 {
+		if n := r.e.node.State.Leases.PopMarks.Len(); n != 1 {
 			t.Errorf("%d pop slots are remembered", n)
 		}
 		c.ok(protocol.OpUnregister, 0, &protocol.UnregisterRequest{Session: s.Session}, nil)
-		if n := r.e.node.State.Leases.Marks(); n != 0 {
+		if n := r.e.node.State.Leases.PopMarks.Len(); n != 0 {
 			t.Errorf("%d pop slots are remembered of no session", n)
 		}
 	}

@@ -285,7 +285,7 @@ func TestDroppedCopiesAreCounted(t *testing.T) {
 		r.pass(retention.ReviewEveryMs * time.Millisecond)
 	}
 	dropped := uint64(0)
-	for _, slot := range r.e.node.State.Leases.Subs() {
+	for _, slot := range r.e.node.State.Leases.Subs.All() {
 		for q := range r.e.node.State.Leases.Queues(slot) {
 			dropped += r.e.node.State.Leases.Position(slot, uint16(q)).Dropped
 		}

@@ -291,7 +291,7 @@ func (r *rig) writeResultCopy(name string) {
 	r.commit()
 	var position uint64
 	r.e.node.Hold(func(tx *journal.Tx) {
-		subs := tx.State.Leases.SubsOf(tx.State.Leases.Results.TopicOf(id, 0))
+		subs := tx.State.Leases.Subs.OfTopic(tx.State.Leases.Results.TopicOf(id, 0))
 		kept, _ := tx.State.Leases.Results.Of(subs[0], id, 0)
 		position = kept.Position
 	})

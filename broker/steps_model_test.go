@@ -516,7 +516,7 @@ func (d *stepLockstep) change(j *stepJob, entries ...protocol.StepEntry) {
 }
 
 func (d *stepLockstep) look(offset uint64) (l lease.Look) {
-	d.e.node.Hold(func(tx *journal.Tx) { l = tx.State.Leases.Look(tx.State.Leases.Subs()[0], 0, offset) })
+	d.e.node.Hold(func(tx *journal.Tx) { l = tx.State.Leases.Look(tx.State.Leases.Subs.All()[0], 0, offset) })
 	return l
 }
 

@@ -2,7 +2,6 @@ package lease
 
 import (
 	linked "container/list"
-	"iter"
 	"maps"
 	"slices"
 )
@@ -15,72 +14,16 @@ import (
 // makes it ready again. In an ordered group it blocks its key, as a retrying message does. An ordered key therefore has at
 // most one such message, because two would block each other forever.
 
-// asideSet holds the messages of one subscription that are set aside.
-type asideSet struct {
-	byTag   map[uint64]map[uint16]*linked.List // by tag and queue: the *asideLine whose turn is next comes first
-	lines   map[asideName]*asideLine
-	byEntry map[uint32]asideMessage
-	counts  map[asideName]uint32 // by tag and queue
-}
-
-type asideName struct {
-	tag      uint64
-	keyQueue uint32 // 0 for the messages whose key is not known
-	queue    uint16
-}
-
-// asideLine holds the messages of one tag, queue and key. Keys take turns, so that neither a busy key nor one with many
-// messages holds up the others.
-type asideLine struct {
-	name    asideName
-	entries linked.List // of uint32, oldest first
-	turn    *linked.Element
-}
-
-type asideMessage struct {
-	line  *asideLine
-	place *linked.Element
-}
-
 // SetAside sets a message with a tag hash aside, if it is ready after a grant that was undone.
 func (t *Table) SetAside(slot uint32, queue uint16, offset, tag uint64) {
 	i, e := t.lookup(slot, queue, offset)
 	if e == nil || !e.inPlace() || !e.ready || t.isBlockedWithoutLease(i) {
 		return
 	}
-	set := t.aside[slot]
-	if set == nil {
-		set = &asideSet{
-			byTag: map[uint64]map[uint16]*linked.List{}, lines: map[asideName]*asideLine{}, byEntry: map[uint32]asideMessage{},
-			counts: map[asideName]uint32{},
-		}
-		if t.aside == nil {
-			t.aside = map[uint32]*asideSet{}
-		}
-		t.aside[slot] = set
-	}
-	line := set.ensureLine(asideName{tag, t.keyQueueOf(i), queue})
-	set.byEntry[i] = asideMessage{line, line.entries.PushBack(i)}
-	set.counts[asideName{tag: tag, queue: queue}]++
+	t.Aside.add(slot, asideName{tag, t.keyQueueOf(i), queue}, i)
 	t.cursors.Mut(e.cursor).nAside++
 	t.makeUnready(i)
 	t.reportBlocker(i)
-}
-
-func (s *asideSet) ensureLine(name asideName) *asideLine {
-	if line := s.lines[name]; line != nil {
-		return line
-	}
-	if s.byTag[name.tag] == nil {
-		s.byTag[name.tag] = map[uint16]*linked.List{}
-	}
-	queues := s.byTag[name.tag]
-	if queues[name.queue] == nil {
-		queues[name.queue] = linked.New()
-	}
-	line := &asideLine{name: name}
-	line.turn, s.lines[name] = queues[name.queue].PushBack(line), line
-	return line
 }
 
 // isBlockedWithoutLease reports whether the key of the ready entry i has no room, although none of its messages is leased.
@@ -101,46 +44,17 @@ func (t *Table) makeUnready(i uint32) {
 
 // leaveAside forgets that entry i of cursor c is set aside, if it is. Its key has had its turn.
 func (t *Table) leaveAside(c *cursor, i uint32) {
-	if c.nAside == 0 {
-		return
-	}
-	set := t.aside[c.sub]
-	m, ok := set.byEntry[i]
-	if !ok {
-		return
-	}
-	c.nAside--
-	delete(set.byEntry, i)
-	name := m.line.name
-	turns := set.byTag[name.tag][name.queue]
-	all := asideName{tag: name.tag, queue: name.queue}
-	set.counts[all]--
-	m.line.entries.Remove(m.place)
-	if m.line.entries.Len() > 0 {
-		turns.MoveToBack(m.line.turn)
-		return
-	}
-	turns.Remove(m.line.turn)
-	delete(set.lines, name)
-	if turns.Len() == 0 {
-		delete(set.byTag[name.tag], name.queue)
-		delete(set.counts, all)
-	}
-	if len(set.byTag[name.tag]) == 0 {
-		delete(set.byTag, name.tag)
-	}
-	if len(set.byTag) == 0 {
-		delete(t.aside, c.sub)
+	if c.nAside > 0 && t.Aside.remove(c.sub, i) {
+		c.nAside--
 	}
 }
 
 // endAside makes all messages of a subscription that are set aside ready again.
 func (t *Table) endAside(slot uint32) {
-	set := t.aside[slot]
+	set := t.Aside.take(slot)
 	if set == nil {
 		return
 	}
-	delete(t.aside, slot)
 	for _, line := range set.lines {
 		for at := line.entries.Front(); at != nil; at = at.Next() {
 			i := at.Value.(uint32)
@@ -161,7 +75,7 @@ type Offer struct {
 
 // OfferAside makes some of the messages that are set aside ready while plan runs.
 func (t *Table) OfferAside(slot uint32, o Offer, plan func()) {
-	set, onReady := t.aside[slot], t.OnReady
+	set, onReady := t.Aside.bySub[slot], t.OnReady
 	if set == nil {
 		plan()
 		return
@@ -186,7 +100,7 @@ func (t *Table) OfferAside(slot uint32, o Offer, plan func()) {
 	plan()
 	for _, i := range ready {
 		switch _, isLeft := set.byEntry[i]; {
-		case !isLeft || t.aside[slot] != set || !t.entries.At(i).ready:
+		case !isLeft || t.Aside.bySub[slot] != set || !t.entries.At(i).ready:
 		case t.isBlockedWithoutLease(i): // the plan has chosen another message of its key, which is now set aside
 			t.leaveAside(t.cursors.Mut(t.entries.At(i).cursor), i)
 		default:
@@ -227,37 +141,10 @@ func (t *Table) offerLines(ready []uint32, turns *linked.List, o *Offer) []uint3
 	return ready
 }
 
-// HasAside reports whether any message of a subscription is set aside.
-func (t *Table) HasAside(slot uint32) bool { return len(t.aside) > 0 && t.aside[slot] != nil }
-
-// SubsWithAside returns the slots of the subscriptions that have messages set aside, in no particular order.
-func (t *Table) SubsWithAside() iter.Seq[uint32] { return maps.Keys(t.aside) }
-
 // IsAside reports whether a message is set aside.
 func (t *Table) IsAside(slot uint32, queue uint16, offset uint64) bool {
 	i, e := t.lookup(slot, queue, offset)
-	return e != nil && t.isAside(slot, i)
-}
-
-func (t *Table) isAside(slot, i uint32) bool {
-	set := t.aside[slot]
-	return set != nil && set.byEntry[i].line != nil
-}
-
-// Aside returns how many messages of all subscriptions are set aside.
-func (t *Table) Aside() (n int) {
-	for _, set := range t.aside {
-		n += len(set.byEntry)
-	}
-	return n
-}
-
-// NumAside returns how many messages with a tag are set aside in a queue.
-func (t *Table) NumAside(slot uint32, queue uint16, tag uint64) uint32 {
-	if set := t.aside[slot]; set != nil {
-		return set.counts[asideName{tag: tag, queue: queue}]
-	}
-	return 0
+	return e != nil && t.Aside.contains(slot, i)
 }
 
 // EachAsideTag calls visit for each tag that has messages set aside in a queue, with the offset of the one that is next.
@@ -265,7 +152,7 @@ func (t *Table) EachAsideTag(slot uint32, queue uint16, visit func(tag, offset u
 	if t.cursors.At(t.queues[slot][queue]).nAside == 0 {
 		return
 	}
-	for tag, queues := range t.aside[slot].byTag {
+	for tag, queues := range t.Aside.bySub[slot].byTag {
 		if turns := queues[queue]; turns != nil {
 			i := turns.Front().Value.(*asideLine).entries.Front().Value.(uint32)
 			visit(tag, t.entries.At(i).offset)

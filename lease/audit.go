@@ -3,8 +3,6 @@ package lease
 import (
 	"encoding/binary"
 	"fmt"
-	"maps"
-	"slices"
 	"sort"
 
 	"github.com/cespare/xxhash/v2"
@@ -23,11 +21,11 @@ func (t *Table) Hash(sessionID func(slot uint32) uint64) uint64 {
 			_, _ = h.Write(b[:]) // never fails
 		}
 	}
-	put(uint64(t.nextSub), uint64(len(t.epochs)))
-	for _, s := range t.epochs {
+	put(uint64(t.Subs.NextID()), uint64(len(t.Epochs.spans)))
+	for _, s := range t.Epochs.spans {
 		put(uint64(s.epoch), uint64(s.number), s.start)
 	}
-	for _, slot := range t.Subs() {
+	for _, slot := range t.Subs.All() {
 		s := t.subs.At(slot)
 		put(uint64(s.id), uint64(s.group), uint64(s.topic), uint64(t.Endings.HorizonMs(slot)), s.leased,
 			s.requeued, uint64(s.dead.count))
@@ -53,8 +51,7 @@ func (t *Table) Hash(sessionID func(slot uint32) uint64) uint64 {
 				if e.state == leased && e.ready {
 					put(2)
 				}
-				if e.hasNote {
-					n := t.notes.rows.At(t.notes.find(e.cursor, e.offset))
+				if n := t.notes.at(e); n != nil {
 					put(n.newest, n.oldest, n.checkpoint, n.fingerprint)
 				}
 				return true
@@ -69,18 +66,7 @@ func (t *Table) Hash(sessionID func(slot uint32) uint64) uint64 {
 			put(uint64(t.cursors.At(m.Cursor()).queue)<<1|lost, m.Offset, m.Token, uint64(m.SinceMs))
 		}
 	}
-	marks := map[uint64]uint32{} // first pop mark, by session id
-	for holder, i := range t.firstPopMark {
-		if i != 0 {
-			marks[sessionID(uint32(holder))] = i
-		}
-	}
-	for _, session := range slices.Sorted(maps.Keys(marks)) {
-		for i := marks[session]; i != 0; i = t.popMarks.At(i).next {
-			m := t.popMarks.At(i)
-			put(session, uint64(m.slot), m.Sequence, m.Token, uint64(m.Sub))
-		}
-	}
+	t.PopMarks.hash(sessionID, put)
 	t.hashKeys(put)
 	return h.Sum64()
 }
@@ -89,7 +75,7 @@ func (t *Table) Hash(sessionID func(slot uint32) uint64) uint64 {
 func (t *Table) Audit() error {
 	held := map[uint32]uint32{}
 	total, done, deadTotal, leasedTotal := 0, 0, 0, 0
-	for _, slot := range t.Subs() {
+	for _, slot := range t.Subs.All() {
 		s := t.subs.At(slot)
 		var leasedN, requeuedN, deadN uint64
 		for q, ci := range t.queues[slot] {
@@ -113,31 +99,12 @@ func (t *Table) Audit() error {
 		}
 		deadTotal += int(deadN)
 		leasedTotal += int(leasedN)
-		if err := t.auditList(&s.dead, func(e *entry) bool { return e.state == dead && t.cursors.At(e.cursor).sub == slot }); err != nil {
+		if err := s.dead.audit(t.entries, func(e *entry) bool { return e.state == dead && t.cursors.At(e.cursor).sub == slot }); err != nil {
 			return fmt.Errorf("dead letters of subscription %d: %w", s.id, err)
 		}
 	}
-	ofTopic := 0
-	for topic, list := range t.ofTopic {
-		for k, slot := range list {
-			if s := t.subs.At(slot); s.topic != topic || k > 0 && t.subs.At(list[k-1]).id >= s.id {
-				return fmt.Errorf("subscription %d is misplaced in the list of topic %d", s.id, topic)
-			}
-			ofTopic++
-		}
-	}
-	ofGroup := 0
-	for group, list := range t.ofGroup {
-		for k, slot := range list {
-			if s := t.subs.At(slot); s.group != group || k > 0 && t.subs.At(list[k-1]).id >= s.id {
-				return fmt.Errorf("subscription %d is misplaced in the list of group %d", s.id, group)
-			}
-			ofGroup++
-		}
-	}
-	if ofTopic != t.subs.Len() || ofGroup != t.subs.Len() || len(t.byID) != t.subs.Len() || len(t.byPair) != t.subs.Len() {
-		return fmt.Errorf("there are %d subscriptions, but %d are indexed by topic, %d by group, %d by id and %d by pair",
-			t.subs.Len(), ofTopic, ofGroup, len(t.byID), len(t.byPair))
+	if err := t.Subs.audit(t.subs); err != nil {
+		return err
 	}
 	if err := t.auditSuspended(); err != nil {
 		return err
@@ -165,7 +132,7 @@ func (t *Table) Audit() error {
 		return fmt.Errorf("counters differ (found/stored): dead letters %d/%d, leases %d/%d",
 			deadTotal, t.dead, leasedTotal, t.leased)
 	}
-	if err := t.auditNotes(); err != nil {
+	if err := t.notes.audit(t.entries); err != nil {
 		return err
 	}
 	if err := t.auditKeys(); err != nil {
@@ -177,29 +144,10 @@ func (t *Table) Audit() error {
 		return fmt.Errorf("counters differ (found/stored): entries %d/%d, finished entries %d/%d",
 			total, t.entries.Len(), done, t.finishedEntries)
 	}
-	if err := t.auditMarks(); err != nil {
+	if err := t.PopMarks.audit(); err != nil {
 		return err
 	}
 	return t.auditHolders(held)
-}
-
-func (t *Table) auditMarks() error {
-	n := 0
-	for holder, i := range t.firstPopMark {
-		for last := -1; i != 0; i = t.popMarks.At(i).next {
-			m := t.popMarks.At(i)
-			if int(m.slot) <= last || m.Sequence == 0 || m.Token == 0 {
-				return fmt.Errorf("invalid mark for pop slot %d of session slot %d, after pop slot %d: sequence %d, token %d",
-					m.slot, holder, last, m.Sequence, m.Token)
-			}
-			last = int(m.slot)
-			n++
-		}
-	}
-	if n != t.popMarks.Len() {
-		return fmt.Errorf("%d pop marks are listed, but %d are allocated", n, t.popMarks.Len())
-	}
-	return nil
 }
 
 // auditCursor checks the entries and counters of cursor ci, and returns the number of its entries. It adds the cursor's
@@ -232,7 +180,7 @@ func (t *Table) auditCursor(ci uint32, held map[uint32]uint32) (n int, err error
 			}
 		case requeued:
 			requeuedN++
-			if t.isAside(c.sub, i) {
+			if t.Aside.contains(c.sub, i) {
 				if asideN++; e.ready || timed || !e.inPlace() {
 					err = fmt.Errorf("offset %d is set aside: ready %t, timer %t, ending %d", offset, e.ready, timed, e.ending)
 				}
@@ -270,7 +218,7 @@ func (t *Table) auditCursor(ci uint32, held map[uint32]uint32) (n int, err error
 		return err == nil
 	})
 	if err == nil {
-		err = t.auditList(&c.ready, func(e *entry) bool { return e.ready && e.cursor == ci })
+		err = c.ready.audit(t.entries, func(e *entry) bool { return e.ready && e.cursor == ci })
 	}
 	if err != nil {
 		return n, err
@@ -297,24 +245,6 @@ func (t *Table) auditCursor(ci uint32, held map[uint32]uint32) (n int, err error
 	return n, nil
 }
 
-// auditList checks the links, count and tail of l, and that belongs is true for each of its entries.
-func (t *Table) auditList(l *list, belongs func(e *entry) bool) error {
-	n, last := uint32(0), uint32(0)
-	for i := l.head; i != 0 && n <= l.count; i = t.entries.At(i).next {
-		e := t.entries.At(i)
-		if e.prev != last || !belongs(e) {
-			return fmt.Errorf("offset %d, linked after entry %d, is on the wrong list or has a wrong link",
-				e.offset, e.prev)
-		}
-		n, last = n+1, i
-	}
-	if n != l.count || last != l.tail {
-		return fmt.Errorf("a list has %d entries, with counter %d; it ends at entry %d, with tail %d",
-			n, l.count, last, l.tail)
-	}
-	return nil
-}
-
 func (t *Table) auditHolders(held map[uint32]uint32) error {
 	var slots []int
 	for slot := range t.holders {
@@ -322,7 +252,7 @@ func (t *Table) auditHolders(held map[uint32]uint32) error {
 	}
 	sort.Ints(slots)
 	for _, slot := range slots {
-		if err := t.auditList(t.leasesOf(uint32(slot)), func(e *entry) bool {
+		if err := t.leasesOf(uint32(slot)).audit(t.entries, func(e *entry) bool {
 			return e.state == leased && int(e.holder) == slot
 		}); err != nil {
 			return fmt.Errorf("leases of session slot %d: %w", slot, err)
@@ -330,25 +260,6 @@ func (t *Table) auditHolders(held map[uint32]uint32) error {
 		if n := t.holders[slot].count; n != held[uint32(slot)] {
 			return fmt.Errorf("session slot %d lists %d leases, but holds %d", slot, n, held[uint32(slot)])
 		}
-	}
-	return nil
-}
-
-// auditNotes checks that exactly the entries with hasNote set have a note, and that no note is empty.
-func (t *Table) auditNotes() error {
-	noted := 0
-	for i := uint32(1); i < t.entries.End(); i++ {
-		if !t.entries.Used(i) || !t.entries.At(i).hasNote {
-			continue
-		}
-		noted++
-		e := t.entries.At(i)
-		if n := t.notes.find(e.cursor, e.offset); n == 0 || t.notes.rows.At(n).newest == 0 && t.notes.rows.At(n).checkpoint == 0 {
-			return fmt.Errorf("the note of offset %d is missing or empty", e.offset)
-		}
-	}
-	if noted != t.notes.rows.Len() {
-		return fmt.Errorf("there are %d notes, but %d entries claim one", t.notes.rows.Len(), noted)
 	}
 	return nil
 }

@@ -18,7 +18,8 @@ type BlockingJob struct {
 func (t *Table) EachBlockingJob(group, from uint32, limit int, visit func(BlockingJob)) (next uint32) {
 	isOrdered, holdsDead := t.Keys.IsOrdered(group), t.Keys.HoldsDead(group)
 	return t.Keys.EachJobOfFullKey(group, from, limit, func(job keytable.KeyJob, hash uint64) {
-		e := t.find(t.byID[job.Sub], job.Queue, job.Offset)
+		slot, _ := t.Subs.SlotOf(job.Sub)
+		e := t.find(slot, job.Queue, job.Offset)
 		yields := t.Keys.IsYielding(t.cursors.At(e.cursor).keys, e.offset)
 		if cause, blocks := e.blockCause(isOrdered, holdsDead); blocks && !yields {
 			visit(BlockingJob{job, hash, cause, e.sinceMs})

@@ -23,7 +23,7 @@ func (t *Table) isBlocker(i uint32) bool {
 	if e.state != requeued || e.ready {
 		return false
 	}
-	if sub := t.cursors.At(e.cursor).sub; sub == 0 || (e.ending.byTime() || e.ending == endedSuspended) && !t.isAside(sub, i) {
+	if sub := t.cursors.At(e.cursor).sub; sub == 0 || (e.ending.byTime() || e.ending == endedSuspended) && !t.Aside.contains(sub, i) {
 		return false
 	}
 	l := t.keyQueueOf(i)
@@ -62,7 +62,7 @@ func (t *Table) ReportBlockers(from uint32, limit int) (next uint32) {
 
 // LookAtBlocker returns the state of b. ok is false if b has stopped being a blocker.
 func (t *Table) LookAtBlocker(b Blocker) (l Look, ok bool) {
-	slot, ok := t.byID[b.Sub]
+	slot, ok := t.Subs.SlotOf(b.Sub)
 	if !ok {
 		return l, false
 	}
@@ -76,7 +76,7 @@ func (t *Table) LookAtBlocker(b Blocker) (l Look, ok bool) {
 // TooLate applies a TOO_LATE record, which makes dead letters of messages that are requeued or have never been
 // delivered. Each keeps the ending of its last lease, which decides what the receipt of that lease may still do.
 func (t *Table) TooLate(r *codec.TooLate, stampMs int64) {
-	slot, ok := t.byID[r.Sub]
+	slot, ok := t.Subs.SlotOf(r.Sub)
 	for k := range r.Messages {
 		m := &r.Messages[k]
 		c, i := t.messageOf(r.Sub, m)

@@ -20,13 +20,13 @@ func (t *Table) CheckpointSumsAt(slot uint32, queue uint16, offset uint64) Check
 	if e == nil || !e.hasNote {
 		return CheckpointSums{}
 	}
-	return t.notes.rows.At(t.notes.find(e.cursor, e.offset)).sums
+	return t.notes.at(e).sums
 }
 
 // keepSumAtLoss remembers the checkpoint with which e loses a session.
-func (t *Table) keepSumAtLoss(e *entry) {
+func (s *noteSet) keepSumAtLoss(e *entry) {
 	if e.hasNote {
-		n := t.notes.rows.Mut(t.notes.find(e.cursor, e.offset))
+		n := s.ensure(e)
 		n.sums.AtLoss = n.sums.Latest
 	}
 }
@@ -53,9 +53,9 @@ func (l *Loader) checkpointSums(b []byte) error {
 	if err := r.Decode(b); err != nil {
 		return err
 	}
-	if slot, ok := l.t.byID[r.Sub]; ok {
+	if slot, ok := l.t.Subs.SlotOf(r.Sub); ok {
 		if i, e := l.t.lookup(slot, r.Queue, r.Offset); e != nil && e.hasNote {
-			l.t.ensureNote(i).sums = CheckpointSums{r.Latest, r.AtLoss}
+			l.t.notes.ensure(l.t.entries.Mut(i)).sums = CheckpointSums{r.Latest, r.AtLoss}
 			return nil
 		}
 	}

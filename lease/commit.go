@@ -5,7 +5,7 @@ import "github.com/leasemq/leasemq/codec"
 // Commit applies a COMMIT record, which marks all messages below an offset as done in each listed queue. In an assigned
 // group, only commits and retention move the cursors forward.
 func (t *Table) Commit(r *codec.Commit, stampMs int64) {
-	slot, ok := t.byID[r.Sub]
+	slot, ok := t.Subs.SlotOf(r.Sub)
 	if !ok {
 		t.violate("commit for unknown subscription %d", r.Sub)
 		return

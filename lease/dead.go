@@ -22,7 +22,7 @@ func (t *Table) makeDead(c *cursor, i uint32) {
 	c.nDead++
 	s := t.subs.Mut(c.sub)
 	s.nUnpublished++
-	t.pushEntry(&s.dead, i)
+	s.dead.push(t.entries, i)
 	if s.firstUnpublished == 0 {
 		s.firstUnpublished = i
 	}
@@ -40,7 +40,7 @@ func (t *Table) leaveDead(c *cursor, i uint32) {
 	}
 	t.index.Remove(deadTree(e.cursor), &c.dead, e.offset)
 	c.nDead--
-	t.unlinkEntry(&t.subs.Mut(c.sub).dead, i)
+	t.subs.Mut(c.sub).dead.unlink(t.entries, i)
 	t.dead--
 }
 
@@ -82,7 +82,7 @@ func (t *Table) Retry(r *codec.Retry, stampMs int64) {
 		e.state, e.ending, e.sinceMs = requeued, endedUnseen, stampMs
 		e.failures, e.expiries, e.losses, e.ordinal, e.renewals, e.unseen = 0, 0, 0, 0, 0, e.attempts
 		if e.hasNote {
-			t.ensureNote(i).retried = true
+			t.notes.ensure(t.entries.Mut(i)).retried = true
 		}
 		c.requeued++
 		t.subs.Mut(c.sub).requeued++
@@ -97,7 +97,7 @@ func (t *Table) Retry(r *codec.Retry, stampMs int64) {
 // A cancelled message that is leased and counts against a key, or against its group's limit on running messages, stays
 // leased until its holder acks or releases it, or the lease ends otherwise. Its handler may still be running.
 func (t *Table) Discard(r *codec.Discard, stampMs int64) {
-	slot, ok := t.byID[r.Sub]
+	slot, ok := t.Subs.SlotOf(r.Sub)
 	for k := range r.Messages {
 		m := &r.Messages[k]
 		c, i := t.messageOf(r.Sub, m)
@@ -160,7 +160,7 @@ func (t *Table) UnpublishedOf(slot uint32) uint32 { return t.subs.At(slot).nUnpu
 // dead-letter topic, until visit returns false.
 func (t *Table) EachUnpublished(slot uint32, visit func(queue uint16, d DeadLetter) bool) {
 	for i := t.subs.At(slot).firstUnpublished; i != 0; i = t.entries.At(i).next {
-		if e := t.entries.At(i); !e.published && !visit(t.cursors.At(e.cursor).queue, t.deadLetter(i)) {
+		if e := t.entries.At(i); !e.published && !visit(t.cursors.At(e.cursor).queue, e.deadLetter(t.notes.of(e))) {
 			return
 		}
 	}
@@ -169,7 +169,7 @@ func (t *Table) EachUnpublished(slot uint32, visit func(queue uint16, d DeadLett
 // messageOf returns the cursor and entry index of the message m of subscription id sub. It returns nil and 0 if there
 // is no entry, or if m.Token is not the entry's latest token.
 func (t *Table) messageOf(sub uint32, m *codec.HeldMessage) (*cursor, uint32) {
-	slot, ok := t.byID[sub]
+	slot, ok := t.Subs.SlotOf(sub)
 	if !ok {
 		return nil, 0
 	}
@@ -183,9 +183,6 @@ func (t *Table) messageOf(sub uint32, m *codec.HeldMessage) (*cursor, uint32) {
 // Dead returns the number of dead letters of all subscriptions.
 func (t *Table) Dead() int { return t.dead }
 
-// DeadOf returns the number of dead letters of one subscription.
-func (t *Table) DeadOf(slot uint32) uint32 { return t.subs.At(slot).dead.count }
-
 // DeadLetter describes a dead letter.
 type DeadLetter struct {
 	Offset                     uint64
@@ -196,9 +193,8 @@ type DeadLetter struct {
 	Note                       Note
 }
 
-func (t *Table) deadLetter(i uint32) DeadLetter {
-	e := t.entries.At(i)
-	return DeadLetter{e.offset, e.token, e.sinceMs, e.countedAttempts(), e.failures, e.expiries, e.losses, t.noteOf(e)}
+func (e *entry) deadLetter(n Note) DeadLetter {
+	return DeadLetter{e.offset, e.token, e.sinceMs, e.countedAttempts(), e.failures, e.expiries, e.losses, n}
 }
 
 // EachDead calls visit for the dead letters of a queue at or above the offset from, in offset order, until visit
@@ -208,16 +204,19 @@ func (t *Table) EachDead(slot uint32, queue uint16, from uint64, visit func(Dead
 	if c.nDead == 0 {
 		return
 	}
-	t.index.WalkFrom(&c.dead, from, func(_ uint64, i uint32) bool { return visit(t.deadLetter(i)) })
+	t.index.WalkFrom(&c.dead, from, func(_ uint64, i uint32) bool {
+		e := t.entries.At(i)
+		return visit(e.deadLetter(t.notes.of(e)))
+	})
 }
 
 // DeadAt returns the dead letter at an offset. ok is false if the message is not a dead letter.
 func (t *Table) DeadAt(slot uint32, queue uint16, offset uint64) (d DeadLetter, ok bool) {
-	i, e := t.lookup(slot, queue, offset)
+	e := t.find(slot, queue, offset)
 	if e == nil || e.state != dead {
 		return d, false
 	}
-	return t.deadLetter(i), true
+	return e.deadLetter(t.notes.of(e)), true
 }
 
 // OldestDead calls visit for the dead letters of a subscription, in the order in which they died, until visit returns

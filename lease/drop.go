@@ -26,7 +26,7 @@ func (t *Table) Drops() uint32 { return t.garbage.drops }
 
 // Drop removes all subscriptions of a group (if topic is 0) or of a topic (if group is 0), with all their messages.
 func (t *Table) Drop(group, topic uint32) {
-	for _, slot := range slices.Concat(t.ofGroup[group], t.ofTopic[topic]) {
+	for _, slot := range slices.Concat(t.Subs.OfGroup(group), t.Subs.OfTopic(topic)) {
 		t.dropSub(slot)
 	}
 }
@@ -51,35 +51,20 @@ func (t *Table) dropSub(slot uint32) {
 	t.suspended -= int(s.suspended)
 	t.garbage.drops++
 	t.queues[slot] = nil
-	delete(t.aside, slot)
+	t.Aside.take(slot)
 	t.Endings.DropSub(slot)
 	t.Results.DropSub(slot)
-	delete(t.byID, s.id)
-	delete(t.byPair, pair(s.group, s.topic))
-	unlist(t.ofTopic, s.topic, slot)
-	unlist(t.ofGroup, s.group, slot)
+	t.Subs.remove(slot, s.id, s.group, s.topic)
 	t.subs.Free(slot)
-}
-
-// unlist removes a subscription slot from lists[id], and deletes that list if it becomes empty.
-func unlist(lists map[uint32][]uint32, id, slot uint32) {
-	list := lists[id]
-	if i := slices.Index(list, slot); i >= 0 {
-		list = slices.Delete(list, i, i+1)
-	}
-	if lists[id] = list; len(list) == 0 {
-		delete(lists, id)
-	}
 }
 
 // Renew applies the purge of a topic. It replaces each subscription of the topic with one that has a new id and starts
 // at the offsets in ends, one per queue. All earlier receipts become invalid.
 func (t *Table) Renew(topic uint32, ends []uint64) {
-	for _, slot := range slices.Clone(t.ofTopic[topic]) {
+	for _, slot := range slices.Clone(t.Subs.OfTopic(topic)) {
 		s := *t.subs.At(slot)
 		t.dropSub(slot)
-		fresh := t.addSub(&sub{id: t.nextSub, group: s.group, topic: s.topic}, s.filter[:s.nTags])
-		t.nextSub++
+		fresh := t.addSub(&sub{id: t.Subs.NextID(), group: s.group, topic: s.topic}, s.filter[:s.nTags])
 		for _, end := range ends {
 			t.addQueue(fresh, end)
 		}
@@ -128,13 +113,13 @@ func (t *Table) freeEntry(i uint32) {
 		t.finishedEntries--
 		t.Endings.ForgetAttempts(e.cursor, e.offset)
 	case leased:
-		t.unlinkEntry(&t.holders[e.holder].list, i)
+		t.holders[e.holder].unlink(t.entries, i)
 		fallthrough
 	default:
 		t.garbage.unfinished--
 	}
 	t.wheel.Cancel(i)
-	t.forgetNote(i)
+	t.notes.forget(t.entries.Mut(i))
 	if e := t.entries.At(i); t.cursors.At(e.cursor).keys != 0 {
 		t.Keys.Forget(t.cursors.At(e.cursor).keys, e.offset)
 	}
@@ -153,7 +138,7 @@ func (t *Table) leasesOf(holder uint32) *list {
 			e := t.entries.At(i)
 			next := e.next
 			if t.cursors.At(e.cursor).sub == 0 {
-				t.unlinkEntry(&h.list, i)
+				h.unlink(t.entries, i)
 				t.entries.Mut(i).state = 0 // so that freeEntry does not unlink it again
 			}
 			i = next

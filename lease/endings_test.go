@@ -16,7 +16,7 @@ const (
 
 func (s *story) wantEndingsIn(table *Table, when string, want ...protocol.Ending) {
 	s.t.Helper()
-	slot, _ := table.SlotOf(1)
+	slot, _ := table.Subs.SlotOf(1)
 	var got []protocol.Ending
 	for offset := range want {
 		got = append(got, table.Look(slot, 0, uint64(offset)).Ending)

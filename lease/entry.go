@@ -1,5 +1,11 @@
 package lease
 
+import (
+	"fmt"
+
+	"github.com/leasemq/leasemq/internal/container/slab"
+)
+
 // state is the state of an entry. There is no state for ready: a requeued message is ready once the lease clock reaches
 // its atMs. No record marks that moment, but the time stamp of the next grant proves that it has passed.
 type state uint8
@@ -153,11 +159,11 @@ type list struct {
 	head, tail, count uint32
 }
 
-func (t *Table) pushEntry(l *list, i uint32) {
-	e := t.entries.Mut(i)
+func (l *list) push(entries *slab.Slab[entry], i uint32) {
+	e := entries.Mut(i)
 	e.prev, e.next = l.tail, 0
 	if l.tail != 0 {
-		t.entries.Mut(l.tail).next = i
+		entries.Mut(l.tail).next = i
 	} else {
 		l.head = i
 	}
@@ -165,18 +171,36 @@ func (t *Table) pushEntry(l *list, i uint32) {
 	l.count++
 }
 
-func (t *Table) unlinkEntry(l *list, i uint32) {
-	e := t.entries.Mut(i)
+func (l *list) unlink(entries *slab.Slab[entry], i uint32) {
+	e := entries.Mut(i)
 	if e.prev != 0 {
-		t.entries.Mut(e.prev).next = e.next
+		entries.Mut(e.prev).next = e.next
 	} else {
 		l.head = e.next
 	}
 	if e.next != 0 {
-		t.entries.Mut(e.next).prev = e.prev
+		entries.Mut(e.next).prev = e.prev
 	} else {
 		l.tail = e.prev
 	}
 	e.prev, e.next = 0, 0
 	l.count--
+}
+
+// audit checks the links, count and tail of l, and that belongs is true for each of its entries.
+func (l *list) audit(entries *slab.Slab[entry], belongs func(e *entry) bool) error {
+	n, last := uint32(0), uint32(0)
+	for i := l.head; i != 0 && n <= l.count; i = entries.At(i).next {
+		e := entries.At(i)
+		if e.prev != last || !belongs(e) {
+			return fmt.Errorf("offset %d, linked after entry %d, is on the wrong list or has a wrong link",
+				e.offset, e.prev)
+		}
+		n, last = n+1, i
+	}
+	if n != l.count || last != l.tail {
+		return fmt.Errorf("a list has %d entries, with counter %d; it ends at entry %d, with tail %d",
+			n, l.count, last, l.tail)
+	}
+	return nil
 }

@@ -81,7 +81,7 @@ func TestTokensGrow(t *testing.T) {
 	if last>>32 != 4 || uint32(last) != 3 {
 		t.Errorf("the last token is %x", last)
 	}
-	if epoch, number := s.table.Number(); epoch != 5 || number != 0 {
+	if epoch, number := s.table.Epochs.Number(); epoch != 5 || number != 0 {
 		t.Errorf("epoch %d number %d", epoch, number)
 	}
 }
@@ -135,7 +135,7 @@ func TestCursorPassesEveryOffsetOnce(t *testing.T) {
 		"of a queue that is not":     {Queue: 1, Kind: codec.RunNew, Count: 1},
 	} {
 		before, held := s.at(0), s.table.Held(worker.slot)
-		_, number := s.table.Number()
+		_, number := s.table.Epochs.Number()
 		s.violate(name, &codec.Grant{Sub: 1, Number: number + 1, DeadlineMs: s.nowMs, Runs: []codec.GrantRun{bad}}, worker)
 		if s.at(0) != before || s.table.Held(worker.slot) != held {
 			t.Errorf("%s: the cursor is at %+v, the session holds %d", name, s.at(0), s.table.Held(worker.slot))
@@ -163,7 +163,7 @@ func TestDroppedOnTheWay(t *testing.T) {
 	}
 	for name, bad := range map[string]codec.GrantRun{"leased": drop(0, 1), "dropped before": drop(2, 1), "ahead of the cursor": drop(6, 1)} {
 		before := s.at(0)
-		_, number := s.table.Number()
+		_, number := s.table.Epochs.Number()
 		s.violate(name, &codec.Grant{Sub: 1, Number: number + 1, DeadlineMs: s.nowMs, Runs: []codec.GrantRun{bad}}, worker)
 		if s.at(0) != before {
 			t.Errorf("%s: %+v", name, s.at(0))
@@ -194,7 +194,7 @@ func TestGrantNumbers(t *testing.T) {
 	s.refuse("a subscription that is not", other, worker)
 	// The last number of an epoch is not followed by zero.
 	for _, table := range []*Table{s.table, s.shadow} {
-		table.epochs[len(table.epochs)-1].number = ^uint32(0)
+		table.Epochs.spans[len(table.Epochs.spans)-1].number = ^uint32(0)
 	}
 	s.refuse("a number that went round", grant(0), worker)
 }
@@ -207,10 +207,10 @@ func TestEpochsGrow(t *testing.T) {
 		s.epoch = epoch
 		s.refuse("an epoch that does not grow", nil, holder{})
 	}
-	if epoch, _ := s.table.Number(); epoch != 10 {
+	if epoch, _ := s.table.Epochs.Number(); epoch != 10 {
 		t.Errorf("epoch %d", epoch)
 	}
-	if epoch, number := New().Number(); epoch != 0 || number != 0 {
+	if epoch, number := New().Epochs.Number(); epoch != 0 || number != 0 {
 		t.Errorf("an empty table has epoch %d number %d", epoch, number)
 	}
 }
@@ -223,7 +223,7 @@ func TestGrantAgainOnlyWhenItsTimeHasCome(t *testing.T) {
 	r := s.pop1(worker, 30*second)
 	s.change(worker, r, Change{Ordinal: 1, Cause: protocol.CausePostponed, InvisibleMs: 5 * second})
 	again := func() *codec.Grant {
-		_, number := s.table.Number()
+		_, number := s.table.Epochs.Number()
 		return &codec.Grant{Sub: 1, Number: number + 1, DeadlineMs: s.nowMs + second, Runs: []codec.GrantRun{{Kind: codec.RunAgain, Count: 1}}}
 	}
 	// when it is granted a millisecond too early, then it is not;
@@ -302,7 +302,7 @@ func TestSubscriptions(t *testing.T) {
 		t.Error("a filter over the limit")
 	}
 
-	full := sub(s.table.NextID(), 3, someTopic)
+	full := sub(s.table.Subs.NextID(), 3, someTopic)
 	full.Filter = []uint64{5, 7}
 	full.Starts = []uint64{0, 100, 1 << 40}
 	s.append(full, holder{})
@@ -326,11 +326,11 @@ func TestSubscriptions(t *testing.T) {
 	if _, ok := s.table.Find(3, someTopic+1); ok {
 		t.Error("found what is not there")
 	}
-	if _, ok := s.table.SlotOf(99); ok {
+	if _, ok := s.table.Subs.SlotOf(99); ok {
 		t.Error("a subscription that never was has a slot")
 	}
-	if !slices.Equal(s.table.Subs(), []uint32{s.slot(), found.Slot}) {
-		t.Errorf("subscriptions %d", s.table.Subs())
+	if !slices.Equal(s.table.Subs.All(), []uint32{s.slot(), found.Slot}) {
+		t.Errorf("subscriptions %d", s.table.Subs.All())
 	}
 }
 

@@ -61,17 +61,17 @@ func settledOf(table *Table) *outcomes.Tombstone { return slices.Collect(table.E
 // TestHashOfDifferentStates checks that every single difference changes the hash.
 func TestHashOfDifferentStates(t *testing.T) {
 	entryOf := func(table *Table, q uint16, offset uint64) *entry {
-		slot, _ := table.SlotOf(1)
+		slot, _ := table.Subs.SlotOf(1)
 		i, _ := table.lookup(slot, q, offset)
 		return table.entries.Mut(i)
 	}
 	cursorOf := func(table *Table) *cursor { return table.cursors.Mut(table.queues[1][0]) }
 	changes := map[string]func(*Table){
 		"nothing":                func(*Table) {},
-		"the next subscription":  func(x *Table) { x.nextSub++ },
-		"an epoch":               func(x *Table) { x.epochs[0].epoch++ },
-		"a grant number":         func(x *Table) { x.epochs[0].number++ },
-		"an epoch's start":       func(x *Table) { x.epochs[1].start++ },
+		"the next subscription":  func(x *Table) { x.Subs.nextID++ },
+		"an epoch":               func(x *Table) { x.Epochs.spans[0].epoch++ },
+		"a grant number":         func(x *Table) { x.Epochs.spans[0].number++ },
+		"an epoch's start":       func(x *Table) { x.Epochs.spans[1].start++ },
 		"an epoch more":          func(x *Table) { x.StartEpoch(9, 1<<40) },
 		"a subscription's id":    func(x *Table) { x.subs.Mut(1).id++ },
 		"a group":                func(x *Table) { x.subs.Mut(1).group++ },
@@ -150,7 +150,7 @@ func TestHashKnowsTheQueueOfAMemory(t *testing.T) {
 // TestAuditFinds checks that Audit detects each kind of corruption.
 func TestAuditFinds(t *testing.T) {
 	find := func(x *Table, q uint16, offset uint64) uint32 {
-		slot, _ := x.SlotOf(1)
+		slot, _ := x.Subs.SlotOf(1)
 		i, _ := x.lookup(slot, q, offset)
 		if i == 0 {
 			panic(fmt.Sprintf("no entry at %d", offset))
@@ -177,9 +177,9 @@ func TestAuditFinds(t *testing.T) {
 		"an entry that lies elsewhere":       func(x *Table) { x.entries.Mut(find(x, 0, 2)).offset++ },
 		"an entry of another cursor":         func(x *Table) { x.entries.Mut(find(x, 0, 2)).cursor++ },
 		"an entry in no queue":               func(x *Table) { x.entries.Alloc() },
-		"a lease that nobody lists":          func(x *Table) { x.unlinkEntry(&x.holders[x.entries.At(find(x, 0, 5)).holder].list, find(x, 0, 5)) },
+		"a lease that nobody lists":          func(x *Table) { x.holders[x.entries.At(find(x, 0, 5)).holder].unlink(x.entries, find(x, 0, 5)) },
 		"a lease that somebody else holds":   func(x *Table) { x.entries.Mut(find(x, 0, 5)).holder++ },
-		"a ready one on no list":             func(x *Table) { x.unlinkEntry(&cursorOf(x).ready, find(x, 0, 2)) },
+		"a ready one on no list":             func(x *Table) { cursorOf(x).ready.unlink(x.entries, find(x, 0, 2)) },
 		"a ready one that does not know it":  func(x *Table) { x.entries.Mut(find(x, 0, 2)).ready = false },
 		"a settled one that has an entry":    func(x *Table) { settle(x, 2) },
 		"a settled one ahead of its cursor":  func(x *Table) { settle(x, 99) },

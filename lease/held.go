@@ -12,7 +12,7 @@ type Held struct {
 	Note Note
 }
 
-func (t *Table) held(e *entry) Held { return Held{e.offset, e.holder, e.granted(), t.noteOf(e)} }
+func (e *entry) held(n Note) Held { return Held{e.offset, e.holder, e.granted(), n} }
 
 // EachHeld calls visit for the leases of a queue at or above the offset from, in offset order. It stops when visit
 // returns false or after it has examined limit entries, and returns the unused part of limit. If more is true, the
@@ -32,7 +32,7 @@ func (t *Table) EachHeld(slot uint32, queue uint16, from uint64, limit int, visi
 		if e.state != leased {
 			return true
 		}
-		if h := t.held(e); !visit(&h) {
+		if h := e.held(t.notes.of(e)); !visit(&h) {
 			next, more = offset, true
 		}
 		return !more
@@ -55,7 +55,7 @@ func (t *Table) HeldAt(slot uint32, queue uint16, offset, token uint64) (h Held,
 	case token != 0 && token != e.token:
 		return h, protocol.ReasonRegranted, e.sinceMs, false
 	case e.state == leased:
-		return t.held(e), protocol.ReasonNone, 0, true
+		return e.held(t.notes.of(e)), protocol.ReasonNone, 0, true
 	case e.ending.byTime():
 		return h, protocol.ReasonExpired, e.sinceMs, false
 	case e.ending == endedSession:
@@ -64,14 +64,8 @@ func (t *Table) HeldAt(slot uint32, queue uint16, offset, token uint64) (h Held,
 	return h, protocol.ReasonReleased, e.sinceMs, false
 }
 
-// OldestOf returns the grant time of the oldest lease of the session in the slot holder. ok is false if the session
-// holds no lease.
-func (t *Table) OldestOf(holder uint32) (sinceMs int64, ok bool) {
-	_, sinceMs, ok = t.OldestGrantOf(holder)
-	return sinceMs, ok
-}
-
-// OldestGrantOf is like OldestOf, but also returns the token of the lease.
+// OldestGrantOf returns the token and the grant time of the oldest lease of the session in the slot holder. ok is false
+// if the session holds no lease.
 func (t *Table) OldestGrantOf(holder uint32) (token uint64, sinceMs int64, ok bool) {
 	l := t.leasesOf(holder)
 	if l.head == 0 {
@@ -79,4 +73,18 @@ func (t *Table) OldestGrantOf(holder uint32) (token uint64, sinceMs int64, ok bo
 	}
 	e := t.entries.At(l.head)
 	return e.token, e.sinceMs, true
+}
+
+// EachOf calls visit, oldest first, for each lease with the given token that the session in the slot holder still
+// holds.
+func (t *Table) EachOf(holder uint32, token uint64, visit func(queue uint16, offset uint64, g Granted)) {
+	for i := t.leasesOf(holder).head; i != 0; {
+		e := t.entries.At(i)
+		i = e.next
+		if e.token == token {
+			g := e.granted()
+			g.Checkpoint = t.notes.of(e).Checkpoint
+			visit(t.cursors.At(e.cursor).queue, e.offset, g)
+		}
+	}
 }

@@ -6,7 +6,7 @@ func (t *Table) Inherit(slot uint32, queue uint16, offsets []uint64, stampMs int
 	ci := t.queues[slot][queue]
 	for _, offset := range offsets {
 		c := t.cursors.Mut(ci)
-		c.voidToken, c.knownFrom = t.NewestToken(), c.start
+		c.voidToken, c.knownFrom = t.Epochs.NewestToken(), c.start
 		c.keptByReset++
 		t.addUnseen(ci, c, offset, stampMs)
 	}

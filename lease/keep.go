@@ -5,7 +5,7 @@ import "github.com/leasemq/leasemq/codec"
 // Keep applies a KEEP record. It moves cursors past messages that have never been delivered, and gives each an entry
 // that is ready and keeps its place in the queue. Retention can then delete the old part of the queue.
 func (t *Table) Keep(r *codec.Keep, stampMs int64) {
-	slot, ok := t.byID[r.Sub]
+	slot, ok := t.Subs.SlotOf(r.Sub)
 	if !ok {
 		t.violate("KEEP record for unknown subscription %d", r.Sub)
 		return

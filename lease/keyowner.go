@@ -6,11 +6,11 @@ import "github.com/leasemq/leasemq/internal/container/slab"
 type keyOwner struct{ t *Table }
 
 func (o keyOwner) NowMs() int64               { return o.t.wheel.Now() }
-func (o keyOwner) Subs(group uint32) []uint32 { return o.t.ofGroup[group] }
+func (o keyOwner) Subs(group uint32) []uint32 { return o.t.Subs.OfGroup(group) }
 func (o keyOwner) Violation(what string)      { o.t.violate("%s", what) }
 
 func (o keyOwner) Leased(group uint32) (n int) {
-	for _, slot := range o.t.ofGroup[group] {
+	for _, slot := range o.t.Subs.OfGroup(group) {
 		n += int(o.t.subs.At(slot).leased)
 	}
 	return n

@@ -170,7 +170,7 @@ func (t *Table) hashKeys(put func(...uint64)) {
 		_, hash := t.Keys.KeyOf(l)
 		return hash
 	}
-	for _, slot := range t.Subs() {
+	for _, slot := range t.Subs.All() {
 		for _, ci := range t.queues[slot] {
 			c := t.cursors.At(ci)
 			if c.keys == 0 || !t.Keys.HasKeys(c.keys) {

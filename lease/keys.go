@@ -16,7 +16,7 @@ func (t *Table) SetKeyRules(group uint32, rules keytable.Rules, stampMs int64) {
 	if !t.Keys.WouldChange(group, rules) {
 		return
 	}
-	for _, slot := range t.ofGroup[group] { // several messages of one key could otherwise wait for each other's order
+	for _, slot := range t.Subs.OfGroup(group) { // several messages of one key could otherwise wait for each other's order
 		t.endAside(slot)
 	}
 	hadRules, wasOrdered := t.Keys.HasKeyRules(group), t.Keys.IsOrdered(group)
@@ -51,7 +51,7 @@ func (t *Table) ApplyKeyOverride(r *codec.KeyOverride, stampMs int64) {
 
 // trackKeys makes all cursors of a group track keys.
 func (t *Table) trackKeys(group uint32) {
-	for _, slot := range t.ofGroup[group] {
+	for _, slot := range t.Subs.OfGroup(group) {
 		for _, ci := range t.queues[slot] {
 			t.ensureCursorKeys(ci)
 		}
@@ -156,7 +156,7 @@ func (t *Table) leaveReady(c *cursor, i uint32) {
 		t.index.Remove(unseenTree(e.cursor), &c.unseen, e.offset)
 		c.nUnseen--
 	} else {
-		t.unlinkEntry(&c.ready, i)
+		c.ready.unlink(t.entries, i)
 	}
 	e.ready = false
 }

@@ -9,7 +9,7 @@ import (
 // message counts against its key from now on, and is charged as one start.
 func (t *Table) ApplyLeaseKeys(r *codec.LeaseKeys, stampMs int64) {
 	for _, m := range r.Messages {
-		slot, ok := t.byID[m.Sub]
+		slot, ok := t.Subs.SlotOf(m.Sub)
 		if !ok || m.Key == 0 || !t.LacksKey(slot, m.Queue, m.Offset) {
 			t.violate("key for offset %d of subscription %d is zero or is not needed", m.Offset, m.Sub)
 			continue
@@ -44,7 +44,7 @@ func (t *Table) KnowsKey(slot uint32, queue uint16, offset uint64) bool {
 // start too close together. It is also false for a lease from before the last restart.
 func (t *Table) RefundedStart(slot uint32, queue uint16, offset uint64, nowMs int64) (r codec.KeyStartRow, ok bool) {
 	i, e := t.lookup(slot, queue, offset)
-	if epoch, _ := t.Number(); e == nil || t.keyQueueOf(i) == 0 || uint32(e.token>>32) != epoch {
+	if epoch, _ := t.Epochs.Number(); e == nil || t.keyQueueOf(i) == 0 || uint32(e.token>>32) != epoch {
 		return r, false
 	}
 	return t.Keys.RefundKey(t.keyQueueOf(i), e.token, nowMs)
@@ -53,7 +53,7 @@ func (t *Table) RefundedStart(slot uint32, queue uint16, offset uint64, nowMs in
 // RefundedGroupStart is RefundedStart for the rate of the whole group.
 func (t *Table) RefundedGroupStart(slot uint32, queue uint16, offset uint64) (r codec.KeyStartRow, ok bool) {
 	e := t.find(slot, queue, offset)
-	if epoch, _ := t.Number(); e == nil || uint32(e.token>>32) != epoch {
+	if epoch, _ := t.Epochs.Number(); e == nil || uint32(e.token>>32) != epoch {
 		return r, false
 	}
 	return t.Keys.RefundGroup(t.subs.At(slot).group, e.token)

@@ -31,7 +31,7 @@ type Loader struct {
 // Load returns a Loader for the empty table t. nextSub is the snapshot's View.NextSub. slotOf must return the slot of a
 // session, so sessions must be loaded first.
 func (t *Table) Load(nextSub uint32, slotOf func(session uint64) (slot uint32, live bool)) *Loader {
-	t.nextSub = nextSub
+	t.Subs.nextID = nextSub
 	return &Loader{t: t, slotOf: slotOf}
 }
 
@@ -44,11 +44,7 @@ func (l *Loader) Row(kind codec.RowKind, b []byte) error {
 		if err := r.Decode(b); err != nil {
 			return err
 		}
-		if last, _ := l.t.Number(); r.Epoch <= last {
-			return fmt.Errorf("epoch %d is not greater than the previous epoch %d", r.Epoch, last)
-		}
-		l.t.epochs = append(l.t.epochs, epochSpan{epoch: r.Epoch, number: r.Number, start: r.Start})
-		return nil
+		return l.t.Epochs.add(epochSpan{epoch: r.Epoch, number: r.Number, start: r.Start})
 	case codec.RowSubscription:
 		var r codec.SubscriptionRow
 		if err := r.Decode(b); err != nil {
@@ -139,7 +135,8 @@ func (l *Loader) subscription(r *codec.SubscriptionRow) error {
 	}
 	l.listDead()
 	t := l.t
-	if _, taken := t.byPair[pair(r.Group, r.Topic)]; taken || r.Sub == 0 || r.Sub >= t.nextSub || t.byID[r.Sub] != 0 {
+	_, isKnown := t.Subs.SlotOf(r.Sub)
+	if _, taken := t.Subs.find(r.Group, r.Topic); taken || isKnown || r.Sub == 0 || r.Sub >= t.Subs.NextID() {
 		return fmt.Errorf("subscription %d of group %d to topic %d is a duplicate or has an invalid id",
 			r.Sub, r.Group, r.Topic)
 	}
@@ -208,7 +205,7 @@ func (l *Loader) newMessage(r *codec.MessageRow) error {
 		}
 		t.growHolders(holder)
 		e.holder = holder
-		t.pushEntry(&t.holders[holder].list, i)
+		t.holders[holder].push(t.entries, i)
 		t.wheel.Schedule(i, e.atMs)
 		c.leased++
 		t.subs.Mut(l.sub).leased++
@@ -328,7 +325,7 @@ func (l *Loader) addTombstones(r *codec.SettledRow) error {
 // addNotes attaches notes to messages that are already loaded.
 func (l *Loader) addNotes(r *codec.NotesRow) error {
 	t := l.t
-	slot, ok := t.byID[r.Sub]
+	slot, ok := t.Subs.SlotOf(r.Sub)
 	for _, n := range r.Notes {
 		i, e := uint32(0), (*entry)(nil)
 		if ok {
@@ -338,7 +335,7 @@ func (l *Loader) addNotes(r *codec.NotesRow) error {
 			return fmt.Errorf("the note of offset %d of queue %d of subscription %d is empty, is a duplicate or has no unfinished message",
 				n.Offset, r.Queue, r.Sub)
 		}
-		x := t.ensureNote(i)
+		x := t.notes.ensure(t.entries.Mut(i))
 		x.newest, x.oldest, x.checkpoint, x.fingerprint = n.Newest, n.Oldest, n.Checkpoint, n.Print
 	}
 	return nil
@@ -350,9 +347,9 @@ func (l *Loader) markRetried(b []byte) error {
 	if err := r.Decode(b); err != nil {
 		return err
 	}
-	if slot, ok := l.t.byID[r.Sub]; ok {
+	if slot, ok := l.t.Subs.SlotOf(r.Sub); ok {
 		if i, e := l.t.lookup(slot, r.Queue, r.Offset); e != nil && e.hasNote {
-			l.t.ensureNote(i).retried = true
+			l.t.notes.ensure(l.t.entries.Mut(i)).retried = true
 			return nil
 		}
 	}
@@ -376,11 +373,11 @@ func (l *Loader) listDead() {
 
 func (l *Loader) popMark(r *codec.PopMarkRow) error {
 	holder, live := l.slotOf(r.Session)
-	if !live || r.Sequence == 0 || r.Token == 0 || l.t.PopMark(holder, r.Slot).Sequence != 0 {
+	if !live || r.Sequence == 0 || r.Token == 0 || l.t.PopMarks.At(holder, r.Slot).Sequence != 0 {
 		return fmt.Errorf("the mark of pop slot %d of session %d is empty, is a duplicate or has no live session",
 			r.Slot, r.Session)
 	}
-	l.t.setPopMark(holder, r.Slot, PopMark{r.Sequence, r.Token, r.Sub})
+	l.t.PopMarks.set(holder, r.Slot, PopMark{r.Sequence, r.Token, r.Sub})
 	return nil
 }
 

@@ -40,17 +40,17 @@ func (l *lockstep) one(n int) bool { return l.r.IntN(n) == 0 }
 
 // sub returns a random subscription id, usually one that exists.
 func (l *lockstep) sub() uint32 {
-	if slots := l.live.Subs(); len(slots) > 0 && !l.one(30) {
+	if slots := l.live.Subs.All(); len(slots) > 0 && !l.one(30) {
 		return l.live.At(slots[l.r.IntN(len(slots))]).ID
 	}
-	return l.r.Uint32N(l.live.NextID() + 2)
+	return l.r.Uint32N(l.live.Subs.NextID() + 2)
 }
 
 // entry returns a random message of a subscription and a token. Usually the message is in the given state and the token
 // is its latest.
 func (l *lockstep) entry(sub uint32, in state) (queue uint16, offset, token uint64) {
 	queue, offset = uint16(l.r.IntN(3)), uint64(l.r.IntN(40))
-	slot, ok := l.live.SlotOf(sub)
+	slot, ok := l.live.Subs.SlotOf(sub)
 	if ok && l.live.Queues(slot) > 0 && !l.one(25) {
 		queue = uint16(l.r.IntN(l.live.Queues(slot)))
 		c := l.live.cursors.At(l.live.queues[slot][queue])
@@ -80,7 +80,7 @@ func (l *lockstep) entry(sub uint32, in state) (queue uint16, offset, token uint
 // unknown returns a message that the cursor has not passed, for the receipt of a lost grant.
 func (l *lockstep) unknown(sub uint32) (queue uint16, offset, token uint64) {
 	queue, offset, _ = l.entry(sub, requeued)
-	if slot, ok := l.live.SlotOf(sub); ok && int(queue) < l.live.Queues(slot) && !l.one(4) {
+	if slot, ok := l.live.Subs.SlotOf(sub); ok && int(queue) < l.live.Queues(slot) && !l.one(4) {
 		offset = l.live.Position(slot, queue).Next + uint64(l.r.IntN(4))
 	}
 	return queue, offset, l.token()
@@ -94,8 +94,8 @@ func (l *lockstep) anyState() state {
 // token returns a token that was issued, or could have been issued, before a crash.
 func (l *lockstep) token() uint64 {
 	epoch, number := l.r.Uint32N(l.epoch+2), l.r.Uint32N(20)
-	if n := len(l.live.epochs); n > 0 && !l.one(10) {
-		span := l.live.epochs[max(n-1-l.r.IntN(4), 0)]
+	if n := len(l.live.Epochs.spans); n > 0 && !l.one(10) {
+		span := l.live.Epochs.spans[max(n-1-l.r.IntN(4), 0)]
 		epoch, number = span.epoch, span.number+l.r.Uint32N(10)
 	}
 	return uint64(epoch)<<32 | uint64(number)
@@ -110,12 +110,12 @@ func (l *lockstep) atMs() int64 {
 }
 
 func (l *lockstep) grant() *codec.Grant {
-	_, number := l.live.Number()
+	_, number := l.live.Epochs.Number()
 	g := &codec.Grant{Sub: l.sub(), Number: number + 1, DeadlineMs: l.atMs()}
 	if l.one(30) {
 		g.Number += l.r.Uint32N(3) - 1
 	}
-	slot, ok := l.live.SlotOf(g.Sub)
+	slot, ok := l.live.Subs.SlotOf(g.Sub)
 	passed := map[uint16]uint64{}
 	for range 1 + l.r.IntN(3) {
 		run := codec.GrantRun{Queue: uint16(l.r.IntN(3)), Kind: codec.RunKind(l.r.IntN(3)), Count: uint32(l.r.IntN(5))}
@@ -190,7 +190,7 @@ func (l *lockstep) change() (*codec.Change, uint32) {
 		x.Queue, x.Offset, x.Token = l.entry(c.Sub, l.anyState())
 		if x.Lost {
 			x.Queue, x.Offset, x.Token = l.unknown(c.Sub)
-		} else if slot, ok := l.live.SlotOf(c.Sub); ok {
+		} else if slot, ok := l.live.Subs.SlotOf(c.Sub); ok {
 			if e := l.live.find(slot, x.Queue, x.Offset); e != nil {
 				x.Ordinal = uint32(e.ordinal) + 1
 				switch {
@@ -258,7 +258,7 @@ func (l *lockstep) note() encoder {
 	sub := l.sub()
 	m := l.held(sub, leased, requeued, dead)[0]
 	before := Note{}
-	if slot, ok := l.live.SlotOf(sub); ok {
+	if slot, ok := l.live.Subs.SlotOf(sub); ok {
 		before = l.live.NoteAt(slot, m.Queue, m.Offset)
 	}
 	if l.one(20) {
@@ -281,7 +281,7 @@ func (l *lockstep) note() encoder {
 // reset returns a reset of some queues to offsets near their cursors.
 func (l *lockstep) reset() *codec.Reset {
 	r := &codec.Reset{Sub: l.sub(), DropDead: l.one(3), KeepCancelled: l.one(2)}
-	slot, ok := l.live.SlotOf(r.Sub)
+	slot, ok := l.live.Subs.SlotOf(r.Sub)
 	for q := range uint16(3) {
 		if l.one(3) {
 			continue
@@ -303,7 +303,7 @@ func (l *lockstep) next() (encoder, uint32) {
 		l.epoch += l.r.Uint32N(3)
 		return nil, 0
 	case op < 36:
-		sub := &codec.Subscribe{Sub: l.live.NextID(), Group: 1 + l.r.Uint32N(3), Topic: 1 + l.r.Uint32N(lockstepTopics)}
+		sub := &codec.Subscribe{Sub: l.live.Subs.NextID(), Group: 1 + l.r.Uint32N(3), Topic: 1 + l.r.Uint32N(lockstepTopics)}
 		if l.one(10) {
 			sub.Sub += l.r.Uint32N(3) - 1
 		}

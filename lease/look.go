@@ -66,7 +66,7 @@ func (t *Table) Look(slot uint32, queue uint16, offset uint64) (l Look) {
 	l = Look{
 		Known: true, Counted: true, Attempts: e.countedAttempts(), Token: e.token,
 		Failures: e.failures, Expiries: e.expiries, Losses: e.losses, SinceMs: e.sinceMs, AtMs: e.atMs,
-		After: e.ending.cause(), Retried: t.wasRetried(e), unsuccessful: e.unsuccessful(),
+		After: e.ending.cause(), Retried: t.notes.wasRetried(e), unsuccessful: e.unsuccessful(),
 		Suspended: e.suspended(), HasWaited: t.hasWaited(e),
 		BacksOff: e.state == requeued && e.ending == endedFailed && !e.ready,
 	}

@@ -15,30 +15,6 @@ import (
 // its epoch. As long as the message has not been granted again, the holder may still ack it or change the lease. The
 // record of that ack or change then also stands for the grant.
 
-// lostToken reports whether an issued token belongs to a GRANT record that a crash lost, which means that its number is
-// above the highest one recovered for its epoch. The current epoch has lost no grants.
-func (t *Table) lostToken(token uint64) bool {
-	epoch, number := uint32(token>>32), uint32(token)
-	for i := len(t.epochs) - 2; i >= 0 && t.epochs[i].epoch >= epoch; i-- {
-		if t.epochs[i].epoch == epoch {
-			return number > t.epochs[i].number
-		}
-	}
-	return false
-}
-
-// messageExists reports whether the message that r names survived all crashes. After a crash truncates the log, a new
-// epoch begins at the cut, so a message survived if its position lies within the epoch in which it was sent.
-func (t *Table) messageExists(r *Receipt) bool {
-	birth, position := r.ID.Birth()
-	for i := len(t.epochs) - 1; i >= 0 && t.epochs[i].epoch >= birth; i-- {
-		if span := t.epochs[i]; span.epoch == birth {
-			return position >= span.start && (i+1 == len(t.epochs) || position < t.epochs[i+1].start)
-		}
-	}
-	return false
-}
-
 // decideLostChange decides a change to a lease whose grant was lost in a crash. The count of earlier changes was lost
 // too, so x is accepted as the next one whatever its ordinal.
 func decideLostChange(r *Receipt, failures uint8, x Change, rules *protocol.GroupRules, nowMs int64, rnd *rand.Rand) Changed {
@@ -67,7 +43,7 @@ func (t *Table) settleLost(ci uint32, offset, token uint64, stampMs int64) {
 func (t *Table) takeLost(ci uint32, c *cursor, offset, token uint64) (i uint32) {
 	i = t.index.Get(ci, &c.entries, offset)
 	switch {
-	case !t.lostToken(token):
+	case !t.Epochs.lostToken(token):
 		t.violate("token %d of offset %d was not lost", token, offset)
 		return 0
 	case i == 0 && offset < c.next:
@@ -118,7 +94,7 @@ func (t *Table) restoreLostLease(ci uint32, c *cursor, x *codec.ChangeEntry, sta
 // fit. A message without an entry gets one and stays ready in its place. The lease is not restored, because its end was
 // lost with the grant; the holder's next renewal restores it.
 func (t *Table) entryOfLost(r codec.JobPlace, token uint64) uint32 {
-	slot, ok := t.byID[r.Sub]
+	slot, ok := t.Subs.SlotOf(r.Sub)
 	if !ok || int(r.Queue) >= len(t.queues[slot]) {
 		return 0
 	}

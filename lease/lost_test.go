@@ -87,7 +87,7 @@ func TestRunOverAKnownMessage(t *testing.T) {
 	s.ack(rs[1])
 	worker := s.session()
 	for name, kind := range map[string]codec.RunKind{"granted": codec.RunNew, "skipped": codec.RunSkipped} {
-		_, number := s.table.Number()
+		_, number := s.table.Epochs.Number()
 		before := s.at(0)
 		s.violate(name, &codec.Grant{Sub: 1, Number: number + 1, Runs: []codec.GrantRun{{Kind: kind, Count: 3, Offset: 1}}}, worker)
 		if s.at(0) != before {
@@ -459,7 +459,7 @@ func TestAlive(t *testing.T) {
 		{0, 100, false}, {2, 1000, false}, {7, 2000, false},
 	} {
 		r := Receipt{ID: codec.NewMessageID(test.epoch, test.position)}
-		if table.messageExists(&r) != test.alive {
+		if table.Epochs.messageExists(&r) != test.alive {
 			t.Errorf("born in epoch %d at %d: alive %t", test.epoch, test.position, !test.alive)
 		}
 	}

@@ -102,7 +102,7 @@ func TestMemoryIsOfASubscription(t *testing.T) {
 	s.append(&codec.Subscribe{Sub: 2, Group: 1, Topic: someTopic, Starts: []uint64{0}}, holder{})
 	s.nowMs += 2 * outcomes.TombstoneLifeMs
 	worker := s.session()
-	_, number := s.table.Number()
+	_, number := s.table.Epochs.Number()
 	s.append(&codec.Grant{Sub: 2, Number: number + 1, DeadlineMs: s.nowMs + second, Runs: []codec.GrantRun{{Kind: codec.RunNew, Count: 1}}}, worker)
 	s.append(&codec.Settle{Sub: 2, Runs: []codec.SettleRun{{Count: 1, Token: 1<<32 | uint64(number+1)}}}, holder{})
 	s.expect("old", s.ack(old), protocol.AlreadySettled, protocol.ReasonSettled)
@@ -142,7 +142,7 @@ func TestMemoryHasABound(t *testing.T) {
 	quiet := s.session()
 	// The oldest tombstone of all belongs to a quiet group.
 	for _, kind := range []codec.RunKind{codec.RunNew, codec.RunAgain} {
-		_, number := s.table.Number()
+		_, number := s.table.Epochs.Number()
 		token := uint64(s.epoch)<<32 | uint64(number+1)
 		s.append(&codec.Grant{Sub: 2, Number: number + 1, DeadlineMs: s.nowMs + second, Runs: []codec.GrantRun{{Kind: kind, Count: 1}}}, quiet)
 		if kind == codec.RunNew {
@@ -170,7 +170,7 @@ func TestMemoryHasABound(t *testing.T) {
 		}
 	}
 	s.expectOK("a single grant", s.ack(after))
-	if slot, _ := s.table.SlotOf(2); s.table.Endings.LenOf(slot) != 1 ||
+	if slot, _ := s.table.Subs.SlotOf(2); s.table.Endings.LenOf(slot) != 1 ||
 		s.table.Endings.HorizonMs(slot) != -1 {
 		t.Error("a quiet group has paid for a busy one")
 	}

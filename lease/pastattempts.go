@@ -78,7 +78,7 @@ func (l *Loader) pastAttempts(b []byte) error {
 	t := l.t
 	for _, m := range r.Messages {
 		var ci uint32
-		if slot, ok := t.byID[m.Sub]; ok && int(m.Queue) < len(t.queues[slot]) {
+		if slot, ok := t.Subs.SlotOf(m.Sub); ok && int(m.Queue) < len(t.queues[slot]) {
 			ci = t.queues[slot][m.Queue]
 		}
 		if ci == 0 || !t.isFinished(ci, m.Offset) || t.Endings.AttemptsAt(ci, m.Offset) != nil {

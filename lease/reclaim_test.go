@@ -17,7 +17,7 @@ func TestReclaimThatDoesNotFit(t *testing.T) {
 		t.Fatalf("%+v", got)
 	}
 	for _, offset := range []uint64{0, got[0].Offset, rs[1].Offset} {
-		_, number := s.table.Number()
+		_, number := s.table.Epochs.Number()
 		before := s.at(0)
 		s.violate("reclaim", &codec.Grant{Sub: 1, Number: number + 1, DeadlineMs: s.nowMs + second, Runs: []codec.GrantRun{
 			{Kind: codec.RunReclaimed, Count: 1, Offset: offset},
@@ -45,28 +45,28 @@ func TestPopMarks(t *testing.T) {
 		slot uint8
 		PopMark
 	}{{5, PopMark{1, 11, 1}}, {0, PopMark{7, 12, 2}}, {15, PopMark{2, 13, 1}}, {5, PopMark{2, 14, 1}}} {
-		table.setPopMark(3, m.slot, m.PopMark)
+		table.PopMarks.set(3, m.slot, m.PopMark)
 	}
 	for slot, want := range map[uint8]PopMark{0: {7, 12, 2}, 5: {2, 14, 1}, 15: {2, 13, 1}, 1: {}} {
-		if got := table.PopMark(3, slot); got != want {
+		if got := table.PopMarks.At(3, slot); got != want {
 			t.Errorf("slot %d: %+v, want %+v", slot, got, want)
 		}
 	}
-	if got := table.PopMark(2, 5); got != (PopMark{}) {
+	if got := table.PopMarks.At(2, 5); got != (PopMark{}) {
 		t.Errorf("another session has %+v", got)
 	}
 	if err := table.Audit(); err != nil {
 		t.Error(err)
 	}
 	before := table.Hash(bySlot)
-	table.setPopMark(3, 5, PopMark{3, 15, 1})
+	table.PopMarks.set(3, 5, PopMark{3, 15, 1})
 	if table.Hash(bySlot) == before {
 		t.Error("the hash does not see a mark")
 	}
-	table.clearPopMarks(3)
-	table.clearPopMarks(3)
-	table.clearPopMarks(900)
-	if table.Marks() != 0 || table.PopMark(3, 5) != (PopMark{}) {
-		t.Errorf("%d marks are left", table.Marks())
+	table.PopMarks.clear(3)
+	table.PopMarks.clear(3)
+	table.PopMarks.clear(900)
+	if table.PopMarks.Len() != 0 || table.PopMarks.At(3, 5) != (PopMark{}) {
+		t.Errorf("%d marks are left", table.PopMarks.Len())
 	}
 }

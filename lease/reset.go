@@ -33,7 +33,7 @@ func (t *Table) ResetToken(slot uint32, queue uint16) uint64 {
 // Reset applies a RESET record and returns the subscription's slot. ok is false if the record is invalid. begin must
 // return the first retained offset of a queue.
 func (t *Table) Reset(r *codec.Reset, stampMs int64, begin func(topic uint32, queue uint16) uint64) (slot uint32, ok bool) {
-	if slot, ok = t.byID[r.Sub]; !ok {
+	if slot, ok = t.Subs.SlotOf(r.Sub); !ok {
 		t.violate("reset of unknown subscription %d", r.Sub)
 		return 0, false
 	}
@@ -133,7 +133,7 @@ func (t *Table) restartQueues(slot uint32, queues []codec.NewStart, dropDead boo
 func (t *Table) replaceCursor(slot uint32, q codec.NewStart, dropDead bool) {
 	from := t.queues[slot][q.Queue]
 	to := t.cursors.Alloc()
-	*t.cursors.Mut(to) = cursor{start: q.Next, next: q.Next, sub: slot, queue: q.Queue, voidToken: t.NewestToken()}
+	*t.cursors.Mut(to) = cursor{start: q.Next, next: q.Next, sub: slot, queue: q.Queue, voidToken: t.Epochs.NewestToken()}
 	t.queues[slot][q.Queue] = to
 	old := t.cursors.Mut(from)
 	t.cursors.Mut(to).knownFrom = old.knownAfterReset(q.Next)
@@ -178,11 +178,10 @@ func (t *Table) moveDead(from, to, i uint32) {
 		t.leaveKey(i)
 	}
 	if e.hasNote {
-		at := t.notes.find(from, e.offset)
-		n := *t.notes.rows.At(at)
-		t.notes.remove(at)
-		n.cursor = to
-		t.notes.add(n)
+		n := *t.notes.at(e)
+		t.notes.forget(e)
+		e.cursor = to
+		t.notes.put(e, n)
 	}
 	t.index.Remove(deadTree(from), &old.dead, e.offset)
 	t.index.Remove(from, &old.entries, e.offset)
@@ -300,7 +299,7 @@ func (t *Table) filterRun(g *grantBatch, ci uint32, run *codec.GrantRun) {
 
 // SetFilter applies a FILTER record, which replaces the tag filter of a subscription.
 func (t *Table) SetFilter(r *codec.Filter) {
-	slot, ok := t.byID[r.Sub]
+	slot, ok := t.Subs.SlotOf(r.Sub)
 	if !ok || len(r.Filter) > codec.MaxFilterTags {
 		t.violate("filter for subscription %d, which is unknown or gets too many tags", r.Sub)
 		return

@@ -16,7 +16,8 @@ func (t *Table) Result(r *codec.Result, position uint64, stampMs int64) {
 	if t.violations != violations {
 		return
 	}
-	t.Results.Add(t.byID[r.Sub], &codec.KeptResult{
+	slot, _ := t.Subs.SlotOf(r.Sub)
+	t.Results.Add(slot, &codec.KeptResult{
 		ID: r.ID, Queue: r.Queue, Kind: r.Kind, Offset: r.Offset, Position: position, SinceMs: stampMs,
 	})
 }

@@ -19,7 +19,7 @@ func (s *story) finishNext(by holder) Receipt {
 func (s *story) wantResults(when string, receipts []Receipt, want ...bool) {
 	s.t.Helper()
 	for _, table := range []*Table{s.table, s.loaded()} {
-		slot, _ := table.SlotOf(receipts[0].Sub)
+		slot, _ := table.Subs.SlotOf(receipts[0].Sub)
 		for i, r := range receipts {
 			if x, ok := table.Results.Of(slot, r.ID, s.nowMs); ok != want[i] || ok && x.Offset != r.Offset {
 				s.t.Errorf("%s: message %d has the result %+v (%v)", when, i, x, ok)

@@ -43,7 +43,7 @@ func (t *Table) IsUnsettled(slot uint32, queue uint16, offset uint64) bool {
 // subscription, it drops the unfinished messages in that range, except those for which kept reports that a copy exists.
 // It then moves the cursors up to begin. Unfinished messages below before need no check, because they all have copies.
 func (t *Table) Retain(topic uint32, queue uint16, before, begin uint64, stampMs int64, kept func(offset uint64) bool) {
-	for _, slot := range t.ofTopic[topic] {
+	for _, slot := range t.Subs.OfTopic(topic) {
 		if int(queue) >= len(t.queues[slot]) {
 			t.violate("retention moves unknown queue %d of subscription %d to offset %d",
 				queue, t.subs.At(slot).id, begin)
@@ -68,7 +68,7 @@ func (t *Table) Retain(topic uint32, queue uint16, before, begin uint64, stampMs
 // DropMessage drops one message from every subscription that has not finished it. The message lies below the beginning
 // of its queue, and its last copy is gone.
 func (t *Table) DropMessage(topic uint32, queue uint16, offset uint64, stampMs int64) {
-	for _, slot := range t.ofTopic[topic] {
+	for _, slot := range t.Subs.OfTopic(topic) {
 		if int(queue) < len(t.queues[slot]) && t.IsUnsettled(slot, queue, offset) {
 			t.drop(t.queues[slot][queue], offset, stampMs)
 			t.Endings.Expire(slot, stampMs)

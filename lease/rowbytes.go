@@ -24,14 +24,14 @@ var (
 // RowBytes returns an upper bound of the size of the table's snapshot rows. It takes constant time.
 func (t *Table) RowBytes() int64 {
 	tombstones, past := t.Endings.NumRows()
-	return int64(len(t.epochs))*epochRowBytes + t.Results.RowBytes() +
+	return int64(len(t.Epochs.spans))*epochRowBytes + t.Results.RowBytes() +
 		int64(t.subs.Len())*(subRowBytes+listRowBytes+2*codec.RowBlockBytes) +
 		int64(t.cursors.Len())*(cursorRowBytes+3*listRowBytes+5*codec.RowBlockBytes) +
 		int64(t.entries.Len())*(messageRowBytes+readyBytes+unseenBytes) +
 		int64(tombstones)*tombstoneRowBytes +
 		int64(tombstones+t.finishedEntries+t.cursors.Len())*(endingBytes+1) +
 		int64(t.subs.Len())*(listRowBytes+codec.RowBlockBytes) +
-		int64(t.notes.rows.Len())*(noteBytes+retriedRowBytes+sumsRowBytes) + int64(t.cursors.Len())*(notesRowBytes+codec.RowBlockBytes) +
+		int64(t.notes.byKey.Rows.Len())*(noteBytes+retriedRowBytes+sumsRowBytes) + int64(t.cursors.Len())*(notesRowBytes+codec.RowBlockBytes) +
 		int64(past)*(pastBytes+1) + min(int64(past), 1)*(listRowBytes+codec.RowBlockBytes) +
-		int64(t.popMarks.Len())*popMarkRowBytes + t.Keys.RowBytes()
+		int64(t.PopMarks.Len())*popMarkRowBytes + t.Keys.RowBytes()
 }

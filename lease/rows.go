@@ -33,10 +33,10 @@ type View struct {
 // Thaw, and only one can exist at a time.
 func (t *Table) Freeze() *View {
 	return &View{
-		subs: t.subs.Freeze(), cursors: t.cursors.Freeze(), entries: t.entries.Freeze(), popMarks: t.popMarks.Freeze(),
-		endings: t.Endings.Freeze(), results: t.Results.Freeze(), notes: t.notes.rows.Freeze(),
-		index: t.index.Freeze(), NextSub: t.nextSub,
-		epochs: slices.Clone(t.epochs), firstPopMark: slices.Clone(t.firstPopMark), keys: t.Keys.Freeze(),
+		subs: t.subs.Freeze(), cursors: t.cursors.Freeze(), entries: t.entries.Freeze(), popMarks: t.PopMarks.marks.Freeze(),
+		endings: t.Endings.Freeze(), results: t.Results.Freeze(), notes: t.notes.byKey.Rows.Freeze(),
+		index: t.index.Freeze(), NextSub: t.Subs.NextID(),
+		epochs: slices.Clone(t.Epochs.spans), firstPopMark: slices.Clone(t.PopMarks.first), keys: t.Keys.Freeze(),
 	}
 }
 
@@ -45,10 +45,10 @@ func (t *Table) Thaw() {
 	t.subs.Thaw()
 	t.cursors.Thaw()
 	t.entries.Thaw()
-	t.popMarks.Thaw()
+	t.PopMarks.marks.Thaw()
 	t.Endings.Thaw()
 	t.Results.Thaw()
-	t.notes.rows.Thaw()
+	t.notes.byKey.Rows.Thaw()
 	t.Keys.Thaw()
 	t.index.Thaw()
 }

@@ -95,7 +95,7 @@ func TestSettledMessagesOfBothVersions(t *testing.T) {
 	rows := s.rows()
 	for version, rows := range map[int][]row{1: inVersion1(t, rows), 2: rows} {
 		table := New()
-		l := table.Load(s.table.NextID(), func(session uint64) (uint32, bool) { return uint32(session), true })
+		l := table.Load(s.table.Subs.NextID(), func(session uint64) (uint32, bool) { return uint32(session), true })
 		for _, r := range rows {
 			if err := l.Row(r.kind, r.b); err != nil {
 				t.Fatalf("version %d: row of kind %d: %v", version, r.kind, err)

@@ -178,12 +178,12 @@ func TestGrowTopic(t *testing.T) {
 	s.append(grown{someTopic, 3}, holder{})
 	s.messages = append(s.messages, nil, nil)
 	for sub, want := range map[uint32]int{1: 3, 2: 3, 3: 1} {
-		slot, _ := s.table.SlotOf(sub)
+		slot, _ := s.table.Subs.SlotOf(sub)
 		if n := s.table.Queues(slot); n != want {
 			t.Errorf("subscription %d has %d queues, want %d", sub, n, want)
 		}
 	}
-	slot, _ := s.table.SlotOf(2)
+	slot, _ := s.table.Subs.SlotOf(2)
 	if a, b := s.table.Position(slot, 0), s.table.Position(slot, 2); a.Next != 50 || b != (Position{}) {
 		t.Errorf("%+v, %+v", a, b)
 	}
@@ -213,7 +213,7 @@ func TestDrop(t *testing.T) {
 			s.ack(got[2])
 			s.release(worker, got[3], 1)
 			s.ack(s.pop1(worker, 30*second)) // offset 0 gets a tombstone
-			_, number := s.table.Number()
+			_, number := s.table.Epochs.Number()
 			s.append(&codec.Grant{Sub: 2, Number: number + 1, DeadlineMs: s.nowMs + second, Runs: []codec.GrantRun{{Kind: codec.RunNew, Count: 1}}}, worker)
 
 			s.append(drop, holder{})
@@ -230,7 +230,7 @@ func TestDrop(t *testing.T) {
 			}
 			s.expect("ack", s.ack(got[4]), protocol.Stale, protocol.ReasonReset)
 			// The group can subscribe again under a new subscription id, for which the old receipts are invalid.
-			again := &codec.Subscribe{Sub: s.table.NextID(), Group: someGroup, Topic: someTopic, Starts: make([]uint64, 2)}
+			again := &codec.Subscribe{Sub: s.table.Subs.NextID(), Group: someGroup, Topic: someTopic, Starts: make([]uint64, 2)}
 			s.append(again, holder{})
 			sub, ok := s.table.Find(someGroup, someTopic)
 			if !ok || sub.ID != 3 || sub.Leased+sub.Waiting != 0 || s.table.Position(sub.Slot, 0) != (Position{}) {
@@ -283,9 +283,9 @@ func TestDropInSlices(t *testing.T) {
 	}
 	// A replay has no ticks, so it frees the entries as it applies new grants.
 	for n := s.shadow.entries.Len(); n > 1; n = s.shadow.entries.Len() {
-		slot, _ := s.table.SlotOf(2)
+		slot, _ := s.table.Subs.SlotOf(2)
 		next := s.table.Position(slot, 0).Next
-		_, number := s.table.Number()
+		_, number := s.table.Epochs.Number()
 		s.append(&codec.Grant{Sub: 2, Number: number + 1, DeadlineMs: s.nowMs + hour, Runs: []codec.GrantRun{{Kind: codec.RunNew, Count: slice, Offset: next}}}, b)
 		s.append(&codec.Settle{Sub: 2, Runs: []codec.SettleRun{{Count: slice, Offset: next, Token: 1<<32 | uint64(number+1)}}}, holder{})
 		if s.shadow.entries.Len() >= n {

@@ -249,7 +249,7 @@ func (s *story) send(queue uint16, n int) {
 }
 
 func (s *story) slot() uint32 {
-	slot, ok := s.table.SlotOf(1)
+	slot, ok := s.table.Subs.SlotOf(1)
 	if !ok {
 		s.t.Fatal("the subscription is gone")
 	}
@@ -260,7 +260,7 @@ func (s *story) at(queue uint16) Position { return s.table.Position(s.slot(), qu
 
 // receipt returns the receipt for one message of the latest GRANT record.
 func (s *story) receipt(queue uint16, offset uint64, by holder) Receipt {
-	epoch, number := s.table.Number()
+	epoch, number := s.table.Epochs.Number()
 	r := Receipt{
 		Topic: someTopic, Group: someGroup, Sub: 1, Queue: queue, Session: by.id, Offset: offset,
 		ID: s.messages[queue][offset], Token: uint64(epoch)<<32 | uint64(number), GrantMs: s.nowMs,
@@ -275,7 +275,7 @@ func (s *story) receipt(queue uint16, offset uint64, by holder) Receipt {
 // grant appends a GRANT record with leases of invisibleMs, and returns their receipts.
 func (s *story) grant(by holder, invisibleMs int64, runs ...codec.GrantRun) (receipts []Receipt) {
 	s.t.Helper()
-	_, number := s.table.Number()
+	_, number := s.table.Epochs.Number()
 	s.append(&codec.Grant{
 		Sub: 1, Number: number + 1, Session: by.id, DeadlineMs: s.nowMs + invisibleMs, Runs: runs,
 	}, by)

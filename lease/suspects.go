@@ -17,13 +17,13 @@ func suspectTree(cursor uint32) uint32 { return cursor | 1<<27 }
 // suspect reports whether a leased or requeued message is a suspect. A grant keeps the ending of the previous lease.
 func (e *entry) suspect() bool { return e.losses >= SuspectLosses && e.ending.cause() == CauseLost }
 
-// LoneLossesFormat is the first format version in which only a suspect counts losses beyond SuspectLosses. Those losses are
-// therefore all of attempts that ran alone.
+// LoneLossesFormat is the first format version in which only a suspect counts losses beyond SuspectLosses. Those losses
+// are therefore all of attempts that ran alone.
 const LoneLossesFormat = 15
 
 // countLoss counts a session loss of the leased message e.
 func (t *Table) countLoss(e *entry) {
-	t.keepSumAtLoss(e)
+	t.notes.keepSumAtLoss(e)
 	if e.losses < SuspectLosses || e.suspect() || t.Format < LoneLossesFormat {
 		bump8(&e.losses)
 	}
@@ -62,10 +62,7 @@ func (t *Table) Abandon(r *codec.Abandon, stampMs int64) {
 	}
 }
 
-// HasSuspects reports whether a subscription has ready suspects, including those whose key may not start a message.
-func (t *Table) HasSuspects(slot uint32) bool { return t.subs.At(slot).nSuspects > 0 }
-
-// Suspects returns the number of a subscription's ready suspects.
+// Suspects returns the number of a subscription's ready suspects, including those whose key may not start a message.
 func (t *Table) Suspects(slot uint32) uint32 { return t.subs.At(slot).nSuspects }
 
 // IsSuspect reports whether a leased, retrying or ready message is a suspect.
@@ -75,13 +72,10 @@ func (t *Table) IsSuspect(slot uint32, queue uint16, offset uint64) bool {
 }
 
 // NextSuspect returns the lowest offset in a queue of a ready suspect that its key allows to start at nowMs on the
-// lease clock. ok is false if there is none.
-func (t *Table) NextSuspect(slot uint32, queue uint16, nowMs int64) (offset uint64, ok bool) {
-	return t.NextWantedSuspect(slot, queue, nowMs, nil)
-}
-
-// NextWantedSuspect is NextSuspect among the messages for which wants returns true. If wants is nil, all are wanted.
-func (t *Table) NextWantedSuspect(slot uint32, queue uint16, nowMs int64, wants func(queue uint16, offset uint64) bool) (offset uint64, ok bool) {
+// lease clock, and for which wants returns true unless it is nil. ok is false if there is none.
+func (t *Table) NextSuspect(
+	slot uint32, queue uint16, nowMs int64, wants func(queue uint16, offset uint64) bool,
+) (offset uint64, ok bool) {
 	c := t.cursors.At(t.queues[slot][queue])
 	if c.nSuspects == 0 {
 		return 0, false

@@ -119,7 +119,7 @@ func (t *Table) jobsToKeep(slot uint32, starts []codec.NewStart, unseen [][]uint
 		}
 		j := keptJob{entry: *t.entries.At(i), queue: starts[q].Queue}
 		if j.entry.hasNote {
-			j.note = *t.notes.rows.At(t.notes.find(j.entry.cursor, j.entry.offset))
+			j.note = *t.notes.at(&j.entry)
 		}
 		if l := t.keyQueueOf(i); l != 0 {
 			_, j.key = t.Keys.KeyOf(l)
@@ -147,8 +147,7 @@ func (t *Table) restoreJob(slot uint32, j *keptJob, stampMs int64) {
 	c.requeued++
 	t.subs.Mut(slot).requeued++
 	if e.hasNote {
-		j.note.cursor = ci
-		t.notes.add(j.note)
+		t.notes.put(e, j.note)
 	}
 	if j.entry.state == leased || j.entry.ready {
 		t.makeReady(i)
@@ -165,7 +164,7 @@ func (t *Table) restoreJob(slot uint32, j *keptJob, stampMs int64) {
 // expiries and session losses start again from zero. If a crash has lost the grant, the job gets an entry instead.
 func (t *Table) StepAdded(job codec.JobPlace, token uint64) {
 	_, i := t.messageOf(job.Sub, &codec.HeldMessage{Queue: job.Queue, Offset: job.Offset, Token: token})
-	if i == 0 && t.lostToken(token) {
+	if i == 0 && t.Epochs.lostToken(token) {
 		i = t.entryOfLost(job, token)
 	}
 	if i == 0 || t.entries.At(i).state == finished {
@@ -203,7 +202,7 @@ func (t *Table) OrderedKey(slot uint32, queue uint16, offset uint64) uint64 {
 // auditSuspended recomputes the counters of suspended jobs.
 func (t *Table) auditSuspended() error {
 	all := 0
-	for _, slot := range t.Subs() {
+	for _, slot := range t.Subs.All() {
 		inSub := uint64(0)
 		for _, ci := range t.queues[slot] {
 			c, n := t.cursors.At(ci), uint32(0)

@@ -36,12 +36,10 @@ package lease
 
 import (
 	"fmt"
-	"iter"
-	"maps"
-	"sort"
 
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/container/radix"
+	"github.com/leasemq/leasemq/internal/container/rowmap"
 	"github.com/leasemq/leasemq/internal/container/slab"
 	"github.com/leasemq/leasemq/internal/container/timingwheel"
 	"github.com/leasemq/leasemq/internal/state/keytable"
@@ -102,24 +100,19 @@ type cursor struct {
 	keptByReset uint64 // dead letters, suspended jobs and copied messages below start that the reset kept
 }
 
-// epochSpan describes one epoch. Every start of the broker begins a new epoch.
-type epochSpan struct {
-	epoch  uint32
-	number uint32 // highest GRANT number
-	start  uint64 // log position of its EPOCH record
-}
-
 // Table holds the cursors, leases and dead letters of all subscriptions. It is not safe for concurrent use.
 type Table struct {
-	subs         *slab.Slab[sub]
-	cursors      *slab.Slab[cursor]
-	entries      *slab.Slab[entry]
-	index        radix.Index
-	epochs       []epochSpan
-	nextSub      uint32
-	popMarks     *slab.Slab[popMark]
-	firstPopMark []uint32 // head of each session's list of pop marks, by session slot
-	notes        rowMap[note, *note]
+	subs    *slab.Slab[sub]
+	cursors *slab.Slab[cursor]
+	entries *slab.Slab[entry]
+	index   radix.Index
+	notes   noteSet
+
+	// Other packages only read these four parts.
+	Subs     Directory
+	Epochs   Epochs
+	PopMarks PopMarks
+	Aside    Aside // derived
 
 	// Endings has the tombstones of finished messages, and Results their results. Only this package adds to them.
 	Endings *outcomes.Endings
@@ -131,14 +124,9 @@ type Table struct {
 
 	// The remaining fields are derived.
 	wheel           *timingwheel.Wheel
-	holders         []sessionLeases      // by session slot
-	byID            map[uint32]uint32    // slot by subscription id
-	byPair          map[uint64]uint32    // slot by pair(group, topic)
-	queues          [][]uint32           // cursor indexes by subscription slot and queue
-	ofTopic         map[uint32][]uint32  // subscription slots by topic, sorted by subscription id
-	ofGroup         map[uint32][]uint32  // subscription slots by group, sorted by subscription id
-	aside           map[uint32]*asideSet // by subscription slot; no set is empty
-	finishedEntries int                  // entries of finished messages that their cursor has not passed
+	holders         []sessionLeases // by session slot
+	queues          [][]uint32      // cursor indexes by subscription slot and queue
+	finishedEntries int             // entries of finished messages that their cursor has not passed
 	dead            int
 	leased          int
 	suspended       int
@@ -191,23 +179,17 @@ func New() *Table {
 		subs:     slab.New[sub](),
 		cursors:  slab.New[cursor](),
 		entries:  slab.New[entry](),
-		popMarks: slab.New[popMark](),
 		index:    radix.New(),
-		nextSub:  1,
 		Results:  outcomes.NewResults(),
-		notes:    newRowMap[note](),
+		notes:    noteSet{rowmap.New[note]()},
+		Subs:     newDirectory(),
+		PopMarks: PopMarks{marks: slab.New[popMark]()},
 		wheel:    timingwheel.New(0),
-		byID:     map[uint32]uint32{},
-		byPair:   map[uint64]uint32{},
-		ofTopic:  map[uint32][]uint32{},
-		ofGroup:  map[uint32][]uint32{},
 	}
 	t.Endings = outcomes.NewEndings(func(ci uint32, offset uint64) { t.cursors.Mut(ci).forgetEndingsBelow(offset + 1) })
 	t.Keys = keytable.New(keyOwner{t}, entryLinks{t.entries})
 	return t
 }
-
-func pair(group, topic uint32) uint64 { return uint64(group)<<32 | uint64(topic) }
 
 // Sub summarizes a subscription. Slot is its index in memory, which may be reused. ID identifies it in records and
 // receipts. Waiting counts the requeued messages that are retrying or ready again, and Suspended the others.
@@ -219,7 +201,8 @@ type Sub struct {
 	Suspended        uint64
 }
 
-func (t *Table) subAt(slot uint32) Sub {
+// At returns the subscription in a slot. The slot must be in use.
+func (t *Table) At(slot uint32) Sub {
 	s := t.subs.At(slot)
 	return Sub{Slot: slot, ID: s.id, Group: s.group, Topic: s.topic, Leased: s.leased, Waiting: s.requeued - s.suspended,
 		Dead: s.dead.count, Suspended: s.suspended}
@@ -227,41 +210,15 @@ func (t *Table) subAt(slot uint32) Sub {
 
 // Find returns the subscription of a group to a topic, if there is one.
 func (t *Table) Find(group, topic uint32) (Sub, bool) {
-	slot, ok := t.byPair[pair(group, topic)]
+	slot, ok := t.Subs.find(group, topic)
 	if !ok {
 		return Sub{}, false
 	}
-	return t.subAt(slot), true
+	return t.At(slot), true
 }
-
-// At returns the subscription in a slot. The slot must be in use.
-func (t *Table) At(slot uint32) Sub { return t.subAt(slot) }
 
 // End returns an upper bound, exclusive, of the subscription slots in use. A free slot below it has no messages.
 func (t *Table) End() uint32 { return t.subs.End() }
-
-// NextID returns the subscription id that the next SUBSCRIBE record must carry.
-func (t *Table) NextID() uint32 { return t.nextSub }
-
-// Subs returns the slots of all subscriptions, sorted by subscription id.
-func (t *Table) Subs() []uint32 {
-	slots := make([]uint32, 0, len(t.byID))
-	for _, slot := range t.byID {
-		slots = append(slots, slot)
-	}
-	sort.Slice(slots, func(i, j int) bool { return t.subs.At(slots[i]).id < t.subs.At(slots[j]).id })
-	return slots
-}
-
-// SubsOf returns the slots of a topic's subscriptions, sorted by subscription id. The caller must not modify the slice.
-func (t *Table) SubsOf(topic uint32) []uint32 { return t.ofTopic[topic] }
-
-// SubsOfGroup returns the slots of a group's subscriptions, sorted by subscription id. The caller must not modify the
-// slice.
-func (t *Table) SubsOfGroup(group uint32) []uint32 { return t.ofGroup[group] }
-
-// ReadingGroups yields the ids of the groups that have a subscription, in no particular order.
-func (t *Table) ReadingGroups() iter.Seq[uint32] { return maps.Keys(t.ofGroup) }
 
 // Accepts reports whether the tag filter of a subscription accepts a tag hash. An empty filter accepts every tag.
 func (t *Table) Accepts(slot uint32, tag uint64) bool {
@@ -378,7 +335,7 @@ func (t *Table) Granted(slot uint32, queue uint16, offset uint64) (g Granted, ok
 		return g, false
 	}
 	g = e.granted()
-	g.Checkpoint = t.noteOf(e).Checkpoint
+	g.Checkpoint = t.notes.of(e).Checkpoint
 	return g, true
 }
 
@@ -407,29 +364,6 @@ func (t *Table) lookup(slot uint32, queue uint16, offset uint64) (uint32, *entry
 // Held returns the number of leases of the session in the slot holder.
 func (t *Table) Held(holder uint32) uint32 {
 	return t.leasesOf(holder).count
-}
-
-// Number returns the current epoch and the number of its latest GRANT record.
-func (t *Table) Number() (epoch, number uint32) {
-	if len(t.epochs) == 0 {
-		return 0, 0
-	}
-	last := t.epochs[len(t.epochs)-1]
-	return last.epoch, last.number
-}
-
-// NewestToken returns the latest fencing token.
-func (t *Table) NewestToken() uint64 {
-	epoch, number := t.Number()
-	return uint64(epoch)<<32 | uint64(number)
-}
-
-// EpochStart returns the log position at which the current epoch begins. ok is false if no epoch has begun.
-func (t *Table) EpochStart() (position uint64, ok bool) {
-	if len(t.epochs) == 0 {
-		return 0, false
-	}
-	return t.epochs[len(t.epochs)-1].start, true
 }
 
 // Unsettled returns the number of leased and requeued messages of all subscriptions. It excludes suspended jobs, dead
@@ -536,7 +470,7 @@ func (t *Table) makeReady(i uint32) {
 		t.index.Set(unseenTree(e.cursor), &c.unseen, e.offset, i)
 		c.nUnseen++
 	} else {
-		t.pushEntry(&c.ready, i)
+		c.ready.push(t.entries, i)
 	}
 	if t.OnReady != nil {
 		t.OnReady(c.sub, c.queue)
@@ -553,16 +487,10 @@ func (t *Table) HeldBy(holder uint32, visit func(sub uint32, queue uint16, offse
 	}
 }
 
-// SlotOf returns the slot of the subscription with an id.
-func (t *Table) SlotOf(id uint32) (slot uint32, ok bool) {
-	slot, ok = t.byID[id]
-	return slot, ok
-}
-
 // Holder returns the slot of the session that holds a message of subscription id, and how many leases of the message
 // have expired. ok is false if the message is not leased.
 func (t *Table) Holder(id uint32, queue uint16, offset uint64) (holder uint32, expiries uint8, ok bool) {
-	slot, ok := t.byID[id]
+	slot, ok := t.Subs.SlotOf(id)
 	if !ok {
 		return 0, 0, false
 	}

@@ -12,7 +12,7 @@ func (t *Table) Outlasts(slot uint32, queue uint16, offset uint64) bool {
 // unfinished messages in [from, begin), except those for which Outlasts is true and kept reports that a copy exists. It
 // then moves the cursors up to begin.
 func (t *Table) Trim(topic uint32, queue uint16, from, begin uint64, stampMs int64, kept func(offset uint64) bool) {
-	for _, slot := range t.ofTopic[topic] {
+	for _, slot := range t.Subs.OfTopic(topic) {
 		if int(queue) >= len(t.queues[slot]) {
 			t.violate("unknown queue %d of subscription %d is trimmed to offset %d", queue, t.subs.At(slot).id, begin)
 			continue

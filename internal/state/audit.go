@@ -66,7 +66,7 @@ func (st *State) Audit() error {
 		s, _ := st.Sessions.Session(id)
 		held += uint64(st.Leases.Held(s.Slot))
 	}
-	for _, slot := range st.Leases.Subs() {
+	for _, slot := range st.Leases.Subs.All() {
 		leased += st.Leases.At(slot).Leased
 	}
 	if held != leased {
@@ -78,7 +78,7 @@ func (st *State) Audit() error {
 // auditBegins checks that every unfinished message is still stored: it is at or after the beginning of its queue, or it
 // has a copy.
 func (st *State) auditBegins() error {
-	for _, slot := range st.Leases.Subs() {
+	for _, slot := range st.Leases.Subs.All() {
 		sub := st.Leases.At(slot)
 		for i, q := range st.Topics.queueOf[st.Topics.SlotOf(sub.Topic)] {
 			begin := st.Topics.Queue(q).Begin

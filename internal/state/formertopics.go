@@ -40,7 +40,7 @@ func (st *State) HasJobsInFormerTopic(group uint32) bool {
 func (st *State) forgetReadTopics(group uint32) {
 	st.former.forget(group, func(name string) bool {
 		slot, exists := st.Topics.Named(name)
-		return exists && len(st.Leases.SubsOf(st.Topics.At(slot).ID)) > 0
+		return exists && len(st.Leases.Subs.OfTopic(st.Topics.At(slot).ID)) > 0
 	})
 }
 

@@ -14,7 +14,7 @@ import (
 // queues. A topic with limits has none, because they cannot be told from copies of the messages that it has deleted.
 func (st *State) HasCopiesToInherit(topic uint32) bool {
 	isOrdinary := func(sub uint32) bool { return !st.IsProvisional(st.Leases.At(sub).Group) }
-	if !st.KeepsForFirstGroup(topic) || slices.ContainsFunc(st.Leases.SubsOf(topic), isOrdinary) {
+	if !st.KeepsForFirstGroup(topic) || slices.ContainsFunc(st.Leases.Subs.OfTopic(topic), isOrdinary) {
 		return false
 	}
 	x := st.Topics.At(st.Topics.SlotOf(topic))
@@ -32,7 +32,7 @@ func (st *State) subscribe(r *codec.Subscribe, stampMs int64) {
 		}
 	}
 	st.Leases.Subscribe(&own)
-	slot, ok := st.Leases.SlotOf(r.Sub)
+	slot, ok := st.Leases.Subs.SlotOf(r.Sub)
 	if !ok || !inherits {
 		return
 	}

@@ -46,7 +46,7 @@ func (st *State) isUnfinished(topic uint32, m dedup.Holder) bool {
 	if m.Queue&PlaceDelayed != 0 { // a snapshot of an older format has only the due time
 		return st.WallMs/1000 < codec.DelayHandle(m.Offset).Second()
 	}
-	subs := st.Leases.SubsOf(topic)
+	subs := st.Leases.Subs.OfTopic(topic)
 	if len(subs) == 0 {
 		slot, ok := st.Topics.QueueSlot(topic, m.Queue)
 		return ok && m.Offset >= st.Topics.Queue(slot).Begin
@@ -61,7 +61,7 @@ func (st *State) isUnfinished(topic uint32, m dedup.Holder) bool {
 
 // isDelayedOrDelivered reports whether an unfinished message is more than a part of a backlog.
 func (st *State) isDelayedOrDelivered(topic uint32, m dedup.Holder) bool {
-	return m.Queue&PlaceDelayed != 0 || slices.ContainsFunc(st.Leases.SubsOf(topic), func(sub uint32) bool {
+	return m.Queue&PlaceDelayed != 0 || slices.ContainsFunc(st.Leases.Subs.OfTopic(topic), func(sub uint32) bool {
 		unfinished, hasEntry := st.Leases.IsOpenOrDead(sub, m.Queue, m.Offset)
 		return unfinished && hasEntry
 	})
@@ -74,7 +74,7 @@ func (st *State) hasJustFinished(topic uint32, m dedup.Holder, now Now) bool {
 		return false
 	}
 	withinMs := now.DelayMs - max(m.ExpiresMs, now.DelayMs-findsFinishedMs)
-	for _, sub := range st.Leases.SubsOf(topic) {
+	for _, sub := range st.Leases.Subs.OfTopic(topic) {
 		if l := st.Leases.Look(sub, m.Queue, m.Offset); l.Known && l.SinceMs > now.LeaseMs-withinMs {
 			return true
 		}

@@ -120,7 +120,7 @@ func (st *State) delayedCovers(topic uint32, first dedup.Place, job dedup.Job, t
 	if !delayed || now.Misses(job.Deadline, 0) {
 		return false
 	}
-	for _, sub := range st.Leases.SubsOf(topic) {
+	for _, sub := range st.Leases.Subs.OfTopic(topic) {
 		if st.Leases.Accepts(sub, tagHash) && !st.Leases.Accepts(sub, job.TagHash) {
 			return false
 		}
@@ -153,7 +153,7 @@ func (st *State) covers(m MessageName, job dedup.Job, newTag uint64, until proto
 	if hasGroup {
 		return until != protocol.UniqueUntilEnded
 	}
-	for _, sub := range st.Leases.SubsOf(m.Topic) {
+	for _, sub := range st.Leases.Subs.OfTopic(m.Topic) {
 		if !st.Leases.Accepts(sub, newTag) {
 			continue
 		}

@@ -32,7 +32,7 @@ func HoldSource(source protocol.Source) codec.SourceEntry {
 
 // AwaitsGroup reports whether the messages of the topic with that id must be kept for its first group.
 func (st *State) AwaitsGroup(topic uint32) bool {
-	return len(st.Leases.SubsOf(topic)) == 0 && st.KeepsForFirstGroup(topic)
+	return len(st.Leases.Subs.OfTopic(topic)) == 0 && st.KeepsForFirstGroup(topic)
 }
 
 // KeepsForFirstGroup reports whether the topic with that id keeps its messages while it has no group. There are three

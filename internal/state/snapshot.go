@@ -344,7 +344,7 @@ func (l *Loader) Finish() error {
 // checkSubscriptions checks that the topic and the group of each subscription exist, that it has one cursor per queue,
 // and that no cursor is past the end of its queue.
 func (l *Loader) checkSubscriptions() error {
-	for _, slot := range l.st.Leases.Subs() {
+	for _, slot := range l.st.Leases.Subs.All() {
 		sub := l.st.Leases.At(slot)
 		topicSlot, ok := l.st.Topics.WithID(sub.Topic)
 		if _, known := l.st.Sessions.GroupByID(sub.Group); !ok || !known {

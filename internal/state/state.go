@@ -192,7 +192,7 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 	case *codec.Group:
 		st.applyGroup(h, r)
 	case *codec.GroupRules:
-		err := st.Sessions.GroupRules(r, h.WallMs, st.Leases.NewestToken())
+		err := st.Sessions.GroupRules(r, h.WallMs, st.Leases.Epochs.NewestToken())
 		st.setKeyRules(r.ID, h.LeaseMs)
 		st.setKeepResults(r.ID, h.LeaseMs)
 		return err
@@ -274,7 +274,7 @@ func (st *State) Change(h *codec.Header, record codec.StateRecord) error {
 		st.Leases.Retry(r, h.LeaseMs)
 		st.retrySteps(h, r)
 		// Retention must keep the retried messages.
-		if slot, ok := st.Leases.SlotOf(r.Sub); ok {
+		if slot, ok := st.Leases.Subs.SlotOf(r.Sub); ok {
 			st.Sessions.HoldAnew(st.Leases.At(slot).Group, h.WallMs)
 		}
 	case *codec.Discard:
@@ -357,7 +357,7 @@ func (st *State) applyTopic(h *codec.Header, r *codec.Topic) {
 		st.Schedules.dropTopic(r.ID)
 		st.Sources.drop(0, r.ID)
 		st.TaskGroups.dropTopic(r.ID)
-		for _, sub := range st.Leases.SubsOf(r.ID) {
+		for _, sub := range st.Leases.Subs.OfTopic(r.ID) {
 			st.former.add(st.Leases.At(sub).Group, string(r.Name))
 		}
 		st.Leases.Drop(0, r.ID)
@@ -385,11 +385,11 @@ func (st *State) isLiveMember(session uint64, group uint32) bool {
 }
 
 func (st *State) applyGroup(h *codec.Header, r *codec.Group) {
-	if st.Sessions.Group(r, h.WallMs, st.Leases.NewestToken()) && r.Op == codec.OpDelete {
+	if st.Sessions.Group(r, h.WallMs, st.Leases.Epochs.NewestToken()) && r.Op == codec.OpDelete {
 		st.Leases.Drop(r.ID, 0)
 		st.former.forget(r.ID, func(string) bool { return true })
 		st.Leases.Keys.DropRules(r.ID)
-		st.Leases.Results.KeepFor(r.ID, st.Leases.SubsOfGroup(r.ID), protocol.DefaultKeepResultsMs, h.LeaseMs)
+		st.Leases.Results.KeepFor(r.ID, st.Leases.Subs.OfGroup(r.ID), protocol.DefaultKeepResultsMs, h.LeaseMs)
 		st.Sources.drop(r.ID, 0)
 		st.TaskGroups.dropGroup(r.ID)
 	}
@@ -455,7 +455,7 @@ func (st *State) applyKeyOverride(r *codec.KeyOverride, stampMs int64) {
 // setKeepResults passes the time for which a group keeps results to the lease table.
 func (st *State) setKeepResults(group uint32, stampMs int64) {
 	if g, ok := st.Sessions.GroupByID(group); ok {
-		st.Leases.Results.KeepFor(group, st.Leases.SubsOfGroup(group), g.Rules.KeepResultsMs, stampMs)
+		st.Leases.Results.KeepFor(group, st.Leases.Subs.OfGroup(group), g.Rules.KeepResultsMs, stampMs)
 	}
 }
 

@@ -15,7 +15,7 @@ type stepJobs struct{ *State }
 var droppedLook = lease.Look{Progress: lease.Passed, Ending: protocol.EndingDropped}
 
 func (st stepJobs) LookAtJob(p codec.JobPlace) lease.Look {
-	slot, ok := st.Leases.SlotOf(p.Sub)
+	slot, ok := st.Leases.Subs.SlotOf(p.Sub)
 	if !ok || int(p.Queue) >= st.Leases.Queues(slot) {
 		return droppedLook
 	}
@@ -62,7 +62,7 @@ func (st *State) OwnSubscription(topic uint32) (sub lease.Sub, ok bool) {
 // OnlyOtherGroupsRead reports whether a topic has subscriptions, but not its OwnSubscription.
 func (st *State) OnlyOtherGroupsRead(topic uint32) bool {
 	_, ok := st.OwnSubscription(topic)
-	return !ok && len(st.Leases.SubsOf(topic)) > 0
+	return !ok && len(st.Leases.Subs.OfTopic(topic)) > 0
 }
 
 // stepsIn reports whether a subscription has jobs with steps. childTopic is its topic if it may also have children.
@@ -70,7 +70,7 @@ func (st *State) stepsIn(id uint32) (hasJobs bool, childTopic uint32) {
 	if st.Steps.IsEmpty() {
 		return false, 0
 	}
-	if slot, ok := st.Leases.SlotOf(id); ok && st.Steps.HasChildrenIn(st.Leases.At(slot).Topic) {
+	if slot, ok := st.Leases.Subs.SlotOf(id); ok && st.Steps.HasChildrenIn(st.Leases.At(slot).Topic) {
 		if own, ok := st.OwnSubscription(st.Leases.At(slot).Topic); ok && own.ID == id {
 			childTopic = own.Topic
 		}

@@ -99,7 +99,7 @@ func (e encoderEnv) RunsAnyway(sub uint32, row *encoder.Row, why error) bool {
 	h, _ := ld.HistoryOf(history.Message{Sub: sub, Queue: row.Queue, Offset: row.Offset})
 	ld.Lock()
 	defer ld.Unlock()
-	slot, ok := ld.State.Leases.SlotOf(sub)
+	slot, ok := ld.State.Leases.Subs.SlotOf(sub)
 	return why == encoder.ErrLate && !ld.dead.HasRoom() ||
 		ok && deadletter.WasRetried(ld.State.Leases.Look(slot, row.Queue, row.Offset), h.Attempts)
 }

@@ -41,7 +41,7 @@ func (ad *admin) cancel(o *request.Request, r *protocol.CancelRequest) {
 	}
 	ad.FindMessageThen(o, r.Find(), &protocol.CancelAnswer{},
 		func(id codec.MessageID, found *node.FoundMessage) (protocol.Body, error) {
-			ad.copier.Flush(func() []uint32 { return ad.State.Leases.SubsOf(found.Topic) })
+			ad.copier.Flush(func() []uint32 { return ad.State.Leases.Subs.OfTopic(found.Topic) })
 			return ad.cancelFound(id, found, c)
 		})
 }
@@ -84,7 +84,7 @@ func (ad *admin) cancelFound(id codec.MessageID, found *node.FoundMessage, c *ca
 	}
 	nowMs := ad.NowMs()
 	var open []uint32 // subscriptions in which the message can be cancelled
-	for _, slot := range ad.State.Leases.SubsOf(found.Topic) {
+	for _, slot := range ad.State.Leases.Subs.OfTopic(found.Topic) {
 		if of := ad.State.Leases.At(slot).Group; c.group != 0 && of != c.group {
 			continue
 		}

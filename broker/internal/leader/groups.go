@@ -165,7 +165,7 @@ func (ad *admin) replaceRules(g *heartbeat.Group, rules protocol.GroupRules, set
 	old := g.Rules.GroupRules
 	ad.writeRules(codec.OpUpdate, g.ID, ad.State.Sessions.GroupName(g.ID), old, rules, g.Rules.InForce|set)
 	ad.stalls.RulesChanged(g.ID, &old, &rules)
-	for _, slot := range ad.State.Leases.SubsOfGroup(g.ID) { // a cap may have been raised
+	for _, slot := range ad.State.Leases.Subs.OfGroup(g.ID) { // a cap may have been raised
 		ad.subs.markAllActive(slot)
 	}
 }
@@ -194,7 +194,7 @@ func (ad *admin) deleteGroup(o *request.Request, r *protocol.NameRequest) {
 		o.Refuse(protocol.Invalid, uint64(g.Live), fmt.Sprintf("the group has %d live sessions", g.Live))
 		return
 	}
-	subs := slices.Clone(ad.State.Leases.SubsOfGroup(g.ID))
+	subs := slices.Clone(ad.State.Leases.Subs.OfGroup(g.ID))
 	ad.noteFinishedTopics(subs)
 	ad.Tx.Append(&codec.Group{Op: codec.OpDelete, ID: g.ID, Name: []byte(r.Name)})
 	ad.Retention.Dismiss(g.ID)
@@ -223,7 +223,7 @@ func (ad *admin) mayChangeMode(o *request.Request, g *heartbeat.Group, assigned 
 		return false
 	}
 	var n uint64
-	for _, slot := range ad.State.Leases.SubsOfGroup(g.ID) {
+	for _, slot := range ad.State.Leases.Subs.OfGroup(g.ID) {
 		sub := ad.State.Leases.At(slot)
 		n += sub.Leased + sub.Waiting + sub.Suspended + uint64(sub.Dead)
 		for q := range ad.State.Leases.Queues(slot) {

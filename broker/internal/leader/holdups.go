@@ -61,7 +61,7 @@ func (pl *planner) wakeWithMemory() {
 
 // leaseEnded wakes the pops that a limit on the leases of a queue or of a session may have stopped.
 func (sb *subscriptions) leaseEnded(subID uint32, q uint16, session uint64) {
-	if slot, ok := sb.State.Leases.SlotOf(subID); ok {
+	if slot, ok := sb.State.Leases.Subs.SlotOf(subID); ok {
 		sb.markActive(slot, q)
 	}
 	if s, ok := sb.State.Sessions.Session(session); ok {
@@ -73,7 +73,7 @@ func (sb *subscriptions) leaseEnded(subID uint32, q uint16, session uint64) {
 // topics, which a session's lease limit may have stopped.
 func (sb *subscriptions) leasesEnded(groups []uint32) {
 	for _, g := range groups {
-		for _, slot := range sb.State.Leases.SubsOfGroup(g) {
+		for _, slot := range sb.State.Leases.Subs.OfGroup(g) {
 			sb.waiting.WakeWithSessions(slot)
 		}
 	}

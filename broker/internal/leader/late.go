@@ -44,7 +44,7 @@ func (ld *Leader) EndIfLate(m state.MessageName) (late []uint32) {
 	var subs []uint32
 	ld.Hold(func(*journal.Tx) {
 		table := ld.State.Leases
-		for _, slot := range table.SubsOf(m.Topic) {
+		for _, slot := range table.Subs.OfTopic(m.Topic) {
 			g, _ := ld.State.Sessions.GroupByID(table.At(slot).Group)
 			if !g.Rules.Assigned && (table.IsUnsettled(slot, m.Queue, m.Offset) || table.Accepts(slot, job.TagHash)) {
 				subs = append(subs, table.At(slot).ID)

@@ -45,7 +45,7 @@ func newInterruptions() *simplelru.LRU[interruptedJob, interruptions] {
 }
 
 func (ss *sessions) granted(m codec.Attempted) lease.Granted {
-	slot, _ := ss.State.Leases.SlotOf(m.Sub)
+	slot, _ := ss.State.Leases.Subs.SlotOf(m.Sub)
 	g, _ := ss.State.Leases.Granted(slot, m.Queue, m.Offset)
 	return g
 }
@@ -64,7 +64,7 @@ func (ss *sessions) noteDeadline(job interruptedJob, leftMs int64) {
 // reports whether the interruption counts as a loss even if the worker has shut down.
 func (ss *sessions) noteInterruption(session uint64, m codec.Attempted) (isLoss bool) {
 	g, nowMs := ss.granted(m), ss.Lease.Now()
-	slot, _ := ss.State.Leases.SlotOf(m.Sub)
+	slot, _ := ss.State.Leases.Subs.SlotOf(m.Sub)
 	sums := ss.State.Leases.CheckpointSumsAt(slot, m.Queue, m.Offset)
 	past, _ := ss.interrupted.Get(jobOf(m))
 	past.attempt, past.checkpoint = g.Attempts, sums.Latest

@@ -80,7 +80,7 @@ func (pl *planner) tagOf(topic uint32, q uint16, offset uint64) (hash uint64, ok
 
 // wantsSuspect returns pick.Terms.WantsSuspect for w.
 func (pl *planner) wantsSuspect(w *Pop) func(q uint16, offset uint64) bool {
-	if !w.isSelective || !pl.State.Leases.HasSuspects(w.sub) {
+	if !w.isSelective || pl.State.Leases.Suspects(w.sub) == 0 {
 		return nil
 	}
 	asked := &Pop{sessSlot: w.sessSlot, sub: w.sub, subID: w.subID, topic: w.topic, tags: w.tags} // a reservation outlives w
@@ -93,12 +93,12 @@ func (pl *planner) wantsSuspect(w *Pop) func(q uint16, offset uint64) bool {
 // serve is planAndGrant among the ready jobs and those that are set aside for the tags of w.
 func (pl *planner) serve(w *Pop, most int, limited bool, nowMs int64) (outcome waitlist.Outcome) {
 	table := pl.State.Leases
-	if table.HasAside(w.sub) {
+	if table.Aside.Has(w.sub) {
 		outcome = pl.planWithAside(w, most, limited, nowMs)
 	} else {
 		outcome = pl.planAndGrant(w, most, limited, nowMs)
 	}
-	if outcome == waitlist.Nothing && w.isSelective && (table.HasAside(w.sub) || table.HasSuspects(w.sub)) {
+	if outcome == waitlist.Nothing && w.isSelective && (table.Aside.Has(w.sub) || table.Suspects(w.sub) > 0) {
 		return waitlist.Passed
 	}
 	return outcome
@@ -121,7 +121,7 @@ func (sb *subscriptions) markOffered(slot uint32, q uint16) { sb.bySlot[slot].ac
 // retryAsideJobs retries the pops that want jobs which are set aside and whose keys were busy. The ticker calls it, because
 // the table signals the room of a key only for ready jobs.
 func (pl *planner) retryAsideJobs() {
-	for slot := range pl.State.Leases.SubsWithAside() {
+	for slot := range pl.State.Leases.Aside.Subs() {
 		if x := &pl.bySub[slot]; x.asideAwaitsKey {
 			x.asideAwaitsKey = false
 			pl.waiting.Wake(slot)
@@ -154,7 +154,7 @@ func (pl *planner) undoOtherTags(w *Pop, token uint64) int {
 // declinesTask reports whether the session in a slot, which postpones the job of r, has declared its tasks without that of the
 // job. The session then does not want the job's tag.
 func (pl *planner) declinesTask(sessSlot uint32, r *lease.Receipt, nowMs int64) bool {
-	slot, ok := pl.State.Leases.SlotOf(r.Sub)
+	slot, ok := pl.State.Leases.Subs.SlotOf(r.Sub)
 	if !ok || int(r.Queue) >= pl.State.Leases.Queues(slot) {
 		return false
 	}
@@ -177,7 +177,7 @@ func (pl *planner) declinesTask(sessSlot uint32, r *lease.Receipt, nowMs int64) 
 // live session wants.
 func (ld *Leader) AppendUnwantedTags(list []tasks.Unwanted, group uint32) []tasks.Unwanted {
 	table := ld.State.Leases
-	for slot := range table.SubsWithAside() {
+	for slot := range table.Aside.Subs() {
 		sub := table.At(slot)
 		if group != 0 && sub.Group != group {
 			continue

@@ -38,7 +38,7 @@ func (sb *subscriptions) notePause(group uint32) {
 	} else {
 		delete(sb.paused, group)
 	}
-	for _, slot := range sb.State.Leases.SubsOfGroup(group) {
+	for _, slot := range sb.State.Leases.Subs.OfGroup(group) {
 		if paused && !sb.bySlot[slot].paused {
 			sb.shares.RevokeSubscription(slot)
 		}

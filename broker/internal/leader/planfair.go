@@ -56,7 +56,7 @@ func (pl *planner) roomForSorting(group uint32) int {
 		return maxGrantKeys
 	}
 	own := 0
-	for _, slot := range table.SubsOfGroup(group) {
+	for _, slot := range table.Subs.OfGroup(group) {
 		for q := range table.Queues(slot) {
 			pos := table.Position(slot, uint16(q))
 			own += int(pos.Parked) + keyQueueWeight*int(pos.OpenKeys+pos.HeldKeys)

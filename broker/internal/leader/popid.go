@@ -34,7 +34,7 @@ func (ps *pops) numberPop(w *Pop) (expected uint64, ok bool) {
 	run := &ps.bySession[w.sessSlot]
 	run.seen = node.Grow(run.seen, uint32(w.slot))
 	seen := run.seen[w.slot]
-	mark := ps.State.Leases.PopMark(w.sessSlot, w.slot)
+	mark := ps.State.Leases.PopMarks.At(w.sessSlot, w.slot)
 	newest := max(seen, mark.Sequence)
 	if w.sequence < max(newest, 1) || w.sequence > newest+1 && seen != 0 {
 		return newest + 1, false
@@ -98,7 +98,7 @@ func (ps *pops) releaseLostAnswer(w *Pop, mark lease.PopMark) {
 // openRepetition resolves the names in a repeated pop.
 func (ps *pops) openRepetition(w *Pop, r *protocol.PopRequest) error {
 	w.awaitMs = 0 // the answer is already determined
-	slot, ok := ps.State.Leases.SlotOf(w.subID)
+	slot, ok := ps.State.Leases.Subs.SlotOf(w.subID)
 	topicSlot, known := ps.State.Topics.Named(r.Topic)
 	switch {
 	case !known:

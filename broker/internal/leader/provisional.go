@@ -51,7 +51,7 @@ func (ad *admin) replaceHoldSource(group uint32, old, source protocol.Source) {
 // checkFirstGroup refuses to bind a provisional group to a topic that another group reads. The client cannot rule that out,
 // because two groups may begin at once, and its user may not see every group.
 func (ps *pops) checkFirstGroup(group, topic uint32) error {
-	if len(ps.State.Leases.SubsOf(topic)) == 0 || !ps.State.IsProvisional(group) {
+	if len(ps.State.Leases.Subs.OfTopic(topic)) == 0 || !ps.State.IsProvisional(group) {
 		return nil
 	}
 	return request.Refusal(protocol.GroupModeConflict, 0, fmt.Sprintf("another group reads the topic, so the provisional group %s "+

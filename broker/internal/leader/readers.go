@@ -33,7 +33,7 @@ func (ad *admin) noteFinishedTopics(subs []uint32) {
 	for _, sub := range subs {
 		topic := ad.State.Leases.At(sub).Topic
 		slot := t.SlotOf(topic)
-		if len(ad.State.Leases.SubsOf(topic)) == 1 && t.At(slot).ReadUpTo < t.Sent(slot) && ad.hasFinished(sub, slot) {
+		if len(ad.State.Leases.Subs.OfTopic(topic)) == 1 && t.At(slot).ReadUpTo < t.Sent(slot) && ad.hasFinished(sub, slot) {
 			need := journal.Need{Bytes: node.SmallRecordBytes, Disk: journal.ForDrops, What: "new state", Extra: true}
 			ad.TryWrite(need, func(tx *journal.Tx) { tx.Append(t.At(slot).ReadUpToRecord(t.Sent(slot))) })
 		}

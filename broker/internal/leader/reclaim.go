@@ -134,7 +134,7 @@ func (ls *leases) describeReclaimed(o *Request, s *heartbeat.Session, nowMs int6
 		if res.Status != protocol.OK {
 			continue
 		}
-		slot, _ := ls.State.Leases.SlotOf(r.Sub)
+		slot, _ := ls.State.Leases.Subs.SlotOf(r.Sub)
 		got, _ := ls.State.Leases.Granted(slot, r.Queue, r.Offset)
 		left, budgetMs := lease.Budget(g.Rules.Of(got.Token), got.Renewals, got.EndMs, got.SinceMs)
 		res.Token, res.Attempt, res.RenewalsLeft = got.Token, uint32(got.Attempts), left

@@ -55,7 +55,7 @@ func (ad *admin) resetGroup(o *request.Request, r *protocol.ResetGroupRequest) {
 		}
 		if a == nil {
 			if !r.DryRun {
-				ad.copier.Flush(func() []uint32 { return ad.State.Leases.SubsOf(b.topic) })
+				ad.copier.Flush(func() []uint32 { return ad.State.Leases.Subs.OfTopic(b.topic) })
 			}
 			var err error
 			if a, err = ad.moveGroup(r, sub.ID, start.offsets, features); err != nil {
@@ -102,7 +102,7 @@ func (ad *admin) moveGroup(
 	}
 	ad.Lock()
 	defer ad.Unlock()
-	slot, ok := ad.State.Leases.SlotOf(subID)
+	slot, ok := ad.State.Leases.Subs.SlotOf(subID)
 	if !ok {
 		return nil, &protocol.RequestError{
 			Status: protocol.TopicNotFound, Message: "the topic or the group was deleted or purged during the reset",

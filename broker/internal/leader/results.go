@@ -103,7 +103,7 @@ func (ls *leases) finish(
 // record, which replaces that result and fits within node.SettleBytes.
 func (ls *leases) settleWithoutResult(settle *codec.Settle, r *lease.Receipt, lostGrant bool) {
 	if table := ls.State.Leases; table.Results.Len() > 0 {
-		if slot, ok := table.SlotOf(r.Sub); ok && table.ResetToken(slot, r.Queue) != 0 {
+		if slot, ok := table.Subs.SlotOf(r.Sub); ok && table.ResetToken(slot, r.Queue) != 0 {
 			if _, stale := table.Results.Of(slot, r.ID, ls.NowMs()); stale && ls.admitResult(r, 0) == nil {
 				rec := resultOf(r, lostGrant)
 				ls.appendResult(settle, r, lostGrant, &rec)

@@ -297,7 +297,7 @@ func (ss *sessions) endSession(id uint64, cause codec.EndCause) {
 		}
 	}
 	for i := range rec.Releases {
-		slot, _ := ss.State.Leases.SlotOf(rec.Releases[i].Sub)
+		slot, _ := ss.State.Leases.Subs.SlotOf(rec.Releases[i].Sub)
 		if cause == codec.EndExpired {
 			ss.waiting.NoteLoss(slot, nowMs, int64(s.TimeoutMs))
 		}

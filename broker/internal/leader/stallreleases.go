@@ -24,7 +24,7 @@ type stallsEnv struct{ ld *Leader }
 
 func (e stallsEnv) Holding(live *heartbeat.Live) stalls.Holding {
 	st := e.ld.State
-	oldestMs, hasLeases := st.Leases.OldestOf(live.Slot)
+	_, oldestMs, hasLeases := st.Leases.OldestGrantOf(live.Slot)
 	return stalls.Holding{
 		Leases: st.Leases.Held(live.Slot), OldestMs: oldestMs, Queues: st.Assigned.Owned(live.ID),
 		HasWork: hasLeases && !e.ld.unsent.waitsForAll(live.ID, live.Slot),
@@ -34,7 +34,7 @@ func (e stallsEnv) Holding(live *heartbeat.Live) stalls.Holding {
 func (e stallsEnv) Leases(live *heartbeat.Live) (list []stalls.Lease) {
 	table := e.ld.State.Leases
 	table.HeldBy(live.Slot, func(subID uint32, queue uint16, offset, token uint64, _, _ uint8) {
-		slot, _ := table.SlotOf(subID)
+		slot, _ := table.Subs.SlotOf(subID)
 		list = append(list, stalls.Lease{Sub: slot, Queue: queue, Offset: offset, Token: token})
 	})
 	return list

@@ -126,7 +126,7 @@ func (sb *subscriptions) pullBegins(slot uint32, q uint16) { sb.bySlot[slot].act
 
 // ofTopic returns the slots of the subscriptions of a topic. The list belongs to the state.
 func (sb *subscriptions) ofTopic(topicSlot uint32) []uint32 {
-	return sb.State.Leases.SubsOf(sb.State.Topics.At(topicSlot).ID)
+	return sb.State.Leases.Subs.OfTopic(sb.State.Topics.At(topicSlot).ID)
 }
 
 // queueChanged notes that a queue may have new messages for the subscriptions of its topic.
@@ -154,7 +154,7 @@ func (sb *subscriptions) dropForPurge(topicSlot uint32) (withdrawn []*Pop) {
 
 // groupsOf lists the groups that read a topic.
 func (sb *subscriptions) groupsOf(topic uint32) (groups []uint32) {
-	for _, sub := range sb.State.Leases.SubsOf(topic) {
+	for _, sub := range sb.State.Leases.Subs.OfTopic(topic) {
 		groups = append(groups, sb.State.Leases.At(sub).Group)
 	}
 	return groups
@@ -195,7 +195,7 @@ func (sb *subscriptions) subscribe(group, topicSlot uint32, filter, starts []uin
 		return lease.Sub{}, err
 	}
 	rec := codec.Subscribe{
-		Sub: sb.State.Leases.NextID(), Group: group,
+		Sub: sb.State.Leases.Subs.NextID(), Group: group,
 		Topic: sb.State.Topics.At(topicSlot).ID, Filter: filter, Starts: starts,
 	}
 	g, _ := sb.State.Sessions.GroupByID(group)
@@ -219,7 +219,7 @@ func (sb *subscriptions) retained(queues []codec.QueueBegin, lost uint64) {
 	for i, q := range queues {
 		if slot, ok := sb.State.Topics.QueueSlot(q.Topic, q.Queue); ok {
 			sb.RemoveEntries(slot, q.Begin)
-			for _, sub := range sb.State.Leases.SubsOf(q.Topic) {
+			for _, sub := range sb.State.Leases.Subs.OfTopic(q.Topic) {
 				sb.markActive(sub, q.Queue)
 				if lost > 0 {
 					sb.shares.NotifySkipped(sub, q)

@@ -233,7 +233,7 @@ func (tk *ticker) endAttemptByTime(x *codec.ReleaseEntry, nowMs int64) (session 
 		return 0, false
 	}
 	s := tk.State.Sessions.SessionAt(holder)
-	slot, _ := tk.State.Leases.SlotOf(x.Sub)
+	slot, _ := tk.State.Leases.Subs.SlotOf(x.Sub)
 	ended, _ := tk.State.Leases.Granted(slot, x.Queue, x.Offset)
 	tk.Measures.Late.Add(nowMs - ended.EndMs)
 	tk.Measures.Of(s.Group).Expired++

@@ -178,7 +178,7 @@ func (ad *admin) purgeTopic(o *request.Request, r *protocol.NameRequest) {
 	ad.Tx.Append(&rec)
 	notifyHolders()
 	ad.pops.answerWithdrawn(waited)
-	for _, sub := range ad.State.Leases.SubsOf(rec.ID) {
+	for _, sub := range ad.State.Leases.Subs.OfTopic(rec.ID) {
 		ad.subs.add(sub)
 	}
 	shares := ad.State.Assigned.OfTopic(rec.ID)

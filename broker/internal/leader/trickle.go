@@ -38,7 +38,7 @@ func (pl *planner) noteChange(subID uint32, x *codec.ChangeEntry) {
 	if x.Kind != codec.ChangeSuspended && x.Kind != codec.ChangePostponed {
 		return
 	}
-	slot, ok := pl.State.Leases.SlotOf(subID)
+	slot, ok := pl.State.Leases.Subs.SlotOf(subID)
 	if ok && (x.Kind == codec.ChangeSuspended || pl.State.Leases.Look(slot, x.Queue, x.Offset).Attempts == 1) {
 		pl.bySub[slot].advanced++
 	}
@@ -46,7 +46,7 @@ func (pl *planner) noteChange(subID uint32, x *codec.ChangeEntry) {
 
 // noteRetry counts an attempt that the next record ends with a retry, if it is the first one of its job.
 func (pl *planner) noteRetry(m *codec.Attempted) {
-	slot, ok := pl.State.Leases.SlotOf(m.Sub)
+	slot, ok := pl.State.Leases.Subs.SlotOf(m.Sub)
 	if ok && pl.State.Leases.Look(slot, m.Queue, m.Offset).Attempts == 1 {
 		pl.bySub[slot].firstRetried++
 	}
@@ -55,7 +55,7 @@ func (pl *planner) noteRetry(m *codec.Attempted) {
 // postponementMs returns the delay of a job that its worker postpones by delayMs. It is longer, up to maxMs, while the disk
 // makes new parents wait.
 func (pl *planner) postponementMs(subID uint32, nowMs, delayMs, maxMs int64) int64 {
-	if slot, ok := pl.State.Leases.SlotOf(subID); ok && pl.DiskHoldsNewParents() {
+	if slot, ok := pl.State.Leases.Subs.SlotOf(subID); ok && pl.DiskHoldsNewParents() {
 		return pl.bySub[slot].postponed.Join(nowMs, delayMs, maxMs)
 	}
 	return delayMs

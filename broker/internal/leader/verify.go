@@ -71,7 +71,7 @@ func (ld *Leader) CheckWaitingPops() error {
 				if ld.pullable(w) {
 					return fmt.Errorf("session %d waits beside messages of its queue %d", w.session, w.pull.queue)
 				}
-			case w.isSelective && ld.State.Leases.HasSuspects(w.sub): // another tag's suspect may be first in its key
+			case w.isSelective && ld.State.Leases.Suspects(w.sub) > 0: // another tag's suspect may be first in its key
 			case !searched:
 				searched = true
 				for q := range ld.State.Leases.Queues(uint32(slot)) {
@@ -111,7 +111,7 @@ func (ld *Leader) pullable(w *Pop) bool {
 func (ld *Leader) deliverable(w *Pop, q uint16) bool {
 	pos := ld.State.Leases.Position(w.sub, q)
 	unsettled := int(pos.Leased + pos.Waiting)
-	if _, waits := ld.State.Leases.NextSuspect(w.sub, q, ld.NowMs()); waits {
+	if _, waits := ld.State.Leases.NextSuspect(w.sub, q, ld.NowMs(), nil); waits {
 		pos.Leased++ // a place is kept free for the suspect
 	}
 	if g, _ := ld.State.Sessions.GroupByID(w.group); pos.Leased >= g.Rules.MaxInFlight {

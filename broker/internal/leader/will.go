@@ -31,7 +31,7 @@ func (ss *sessions) inheritedInWave(live *heartbeat.Live, diedMs int64) (inherit
 		if losses != 1 {
 			return
 		}
-		slot, _ := ss.State.Leases.SlotOf(sub)
+		slot, _ := ss.State.Leases.Subs.SlotOf(sub)
 		g, _ := ss.State.Leases.Granted(slot, q, offset)
 		if g.After == lease.CauseLost && g.SinceMs > waveMs && ss.waiting.LastLossMs(slot) > waveMs {
 			inherited = append(inherited, codec.Attempted{Sub: sub, Queue: q, Offset: offset, Token: token})

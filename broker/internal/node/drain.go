@@ -61,7 +61,7 @@ func (nd *Node) backlog() int64 {
 	c, st := &nd.disk.backlog, nd.State
 	if nowMs := nd.NowMs(); nowMs >= c.expiresMs {
 		*c = backlogCount{jobs: int64(st.Leases.Unsettled()), expiresMs: nowMs + backlogLifetimeMs}
-		for _, slot := range st.Leases.Subs() {
+		for _, slot := range st.Leases.Subs.All() {
 			for q, queueSlot := range st.Topics.QueuesOf(st.Topics.SlotOf(st.Leases.At(slot).Topic)) {
 				next, end := st.Leases.Position(slot, uint16(q)).Next, st.Topics.Queue(queueSlot).Next
 				c.jobs += int64(end - min(next, end))

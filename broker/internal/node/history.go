@@ -28,7 +28,7 @@ func (rd *Reader) HistoryOf(m history.Message) (h History, err error) {
 		note := func() (n lease.Note) {
 			rd.Lock()
 			defer rd.Unlock()
-			if slot, ok := rd.State.Leases.SlotOf(m.Sub); ok {
+			if slot, ok := rd.State.Leases.Subs.SlotOf(m.Sub); ok {
 				n = rd.State.Leases.HistoryAt(slot, m.Queue, m.Offset)
 			}
 			return n

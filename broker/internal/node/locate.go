@@ -119,7 +119,7 @@ func (rd *Reader) search(lookups []*Lookup, find func()) {
 // or unsubscribed group counts only if there is no other kind, because its jobs cannot be waited for. The caller holds
 // the lock, and must not modify the slice.
 func (rd *Reader) SubsToWaitIn(topic uint32) []uint32 {
-	subs := rd.State.Leases.SubsOf(topic)
+	subs := rd.State.Leases.Subs.OfTopic(topic)
 	if len(subs) <= 1 {
 		return subs
 	}

@@ -21,7 +21,7 @@ func (rd *Reader) Subscriptions(o *request.Request, group, topic string) (g hear
 		return g, nil, false
 	}
 	if topic == "" {
-		return g, rd.State.Leases.SubsOfGroup(g.ID), true
+		return g, rd.State.Leases.Subs.OfGroup(g.ID), true
 	}
 	slot, ok := rd.Topic(o, topic)
 	if !ok {

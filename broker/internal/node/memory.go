@@ -99,7 +99,7 @@ func (rd *Reader) stateBytes() (sum int64) {
 		{leases.Endings.Len(), 2 * outcomes.TombstoneBytes}, // with its past attempts
 		{leases.Results.Len(), 56},
 		{leases.Keys.Parked(), 9},
-		{leases.Aside(), 100}, // only the leader has these, and they shrink when it restarts
+		{leases.Aside.Len(), 100}, // only the leader has these, and they shrink when it restarts
 		{leases.Keys.KeyQueues(), keyQueueBytes},
 		{leases.Keys.IdleKeys(), idleKeyBytes},
 		{leases.Keys.WindowBytes() + leases.Keys.Bookings.Bytes(), 1},

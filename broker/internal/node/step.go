@@ -52,7 +52,7 @@ func (rd *Reader) placeOfJobWithSteps(id codec.MessageID) (m state.MessageName, 
 	rd.Lock()
 	defer rd.Unlock()
 	job, ok := rd.State.Steps.PlaceOf(id)
-	slot, exists := rd.State.Leases.SlotOf(job.Sub)
+	slot, exists := rd.State.Leases.Subs.SlotOf(job.Sub)
 	if !ok || !exists {
 		return m, false
 	}

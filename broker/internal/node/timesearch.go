@@ -172,7 +172,7 @@ const unsettledSlice = 1024
 func (rd *Reader) someUnsettled(subID uint32, q uint16, from, end uint64) (offsets []uint64) {
 	rd.Lock()
 	defer rd.Unlock()
-	if slot, ok := rd.State.Leases.SlotOf(subID); ok {
+	if slot, ok := rd.State.Leases.Subs.SlotOf(subID); ok {
 		rd.State.Leases.UnsettledBetween(slot, q, from, end, func(offset uint64) bool {
 			offsets = append(offsets, offset)
 			return len(offsets) < unsettledSlice

@@ -37,7 +37,7 @@ func (qs *Queries) listBacklog(o *request.Request, r *protocol.ListBacklogReques
 	case group == 0:
 		page.answer.Next = page.addTopics(slot, end, sub)
 	case r.Topic == "":
-		page.answer.Next = uint64(page.addSubs(qs.State.Leases.SubsOfGroup(group), sub))
+		page.answer.Next = uint64(page.addSubs(qs.State.Leases.Subs.OfGroup(group), sub))
 	default:
 		if x, ok := qs.State.Leases.Find(group, qs.State.Topics.At(slot).ID); ok {
 			page.addSub(x.Slot)
@@ -137,7 +137,7 @@ func (p *backlogPage) addTopics(slot, end, from uint32) (next uint64) {
 func (p *backlogPage) addTopic(slot, from uint32) (next uint32) {
 	p.left--
 	leases, id := p.qs.State.Leases, p.qs.State.Topics.At(slot).ID
-	subs := leases.SubsOf(id) // by id
+	subs := leases.Subs.OfTopic(id) // by id
 	visible := func(sub uint32) bool { return p.qs.seesGroupOf(p.user, sub) }
 	if !slices.ContainsFunc(subs, visible) && request.MaySee(p.user, protocol.NamesOfTopics, p.qs.State.Topics.Name(slot)) {
 		row := protocol.Backlog{Topic: p.qs.State.Topics.Name(slot), Delayed: p.qs.State.Delayed.OfTopic(id), Sent: p.qs.State.Topics.Sent(slot)}
@@ -198,7 +198,7 @@ func (p *backlogPage) addSub(subSlot uint32) {
 			p.first = append(p.first, *m)
 		})
 	}
-	row.Dead = uint64(qs.State.Leases.DeadOf(subSlot))
+	row.Dead = uint64(qs.State.Leases.At(subSlot).Dead)
 	row.Open = unread + parked + sub.Leased + row.Waiting
 	if p.features&protocol.FeatureSteps != 0 && sub.Suspended > 0 {
 		p.answer.Suspended = append(p.answer.Suspended, protocol.SuspendedCount{Row: uint32(len(p.answer.Rows)), Jobs: sub.Suspended})

@@ -142,7 +142,7 @@ func (p *blockedPage) locate(job keytable.KeyJob) (x openRow, ok bool) {
 	qs := p.qs
 	qs.Lock()
 	defer qs.Unlock()
-	slot, ok := qs.State.Leases.SlotOf(job.Sub)
+	slot, ok := qs.State.Leases.Subs.SlotOf(job.Sub)
 	if !ok || int(job.Queue) >= qs.State.Leases.Queues(slot) {
 		return x, false
 	}

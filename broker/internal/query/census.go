@@ -134,7 +134,7 @@ func (w *censusWalk) collect(part protocol.CensusParts, from protocol.DeadMark, 
 	wanted := func(sub *lease.Sub) bool {
 		return (part != protocol.CensusLeased || sub.Leased > 0) && (part != protocol.CensusDead || sub.Dead > 0)
 	}
-	for sub, at := range qs.queuesFrom(qs.State.Leases.SubsOfGroup(w.group), from, wanted) {
+	for sub, at := range qs.queuesFrom(qs.State.Leases.Subs.OfGroup(w.group), from, wanted) {
 		if w.left == 0 || len(w.jobs) > 0 && w.jobs[0].Topic != sub.Topic {
 			return at, true
 		}

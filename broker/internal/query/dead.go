@@ -27,7 +27,7 @@ func (qs *Queries) listDead(o *request.Request, r *protocol.ListDeadRequest) {
 	a, reader := &protocol.ListDeadAnswer{}, qs.pageReader(o, r)
 	_, all, _ := qs.Subscriptions(o, r.Group, r.Topic)
 	for _, slot := range all {
-		a.Dead += uint64(qs.State.Leases.DeadOf(slot))
+		a.Dead += uint64(qs.State.Leases.At(slot).Dead)
 	}
 	var rows []node.MessageRow
 	rows, a.Next, a.More = qs.deadFrom(subs, r)

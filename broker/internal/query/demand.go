@@ -44,7 +44,7 @@ func (qs *Queries) demandOfNamed(name string) (handlers uint64, held time.Durati
 // demandOf returns how many handlers a group could keep busy now. The caller holds the lock.
 func (qs *Queries) demandOf(g *heartbeat.Group) uint64 {
 	st, nowMs := qs.State, qs.NowMs()
-	subs := st.Leases.SubsOfGroup(g.ID)
+	subs := st.Leases.Subs.OfGroup(g.ID)
 	if len(subs) == 0 {
 		return demand.OfUnboundGroup
 	}
@@ -75,7 +75,7 @@ func (qs *Queries) demandOf(g *heartbeat.Group) uint64 {
 			room := uint64(facts.DemandRoom(jobs))
 			wanted := uint64(pos.Aside)
 			for _, tag := range unwanted[sub.Topic] {
-				wanted -= uint64(st.Leases.NumAside(slot, uint16(q), tag))
+				wanted -= uint64(st.Leases.Aside.Count(slot, uint16(q), tag))
 			}
 			aside := min(wanted, room) // their keys are not counted
 			starts := count.ofQueue(slot, uint16(q), queueSlot, &pos, room-aside)

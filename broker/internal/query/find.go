@@ -42,7 +42,7 @@ func (qs *Queries) describeFound(
 		return a
 	}
 	nowMs := qs.NowMs()
-	for _, slot := range qs.State.Leases.SubsOf(found.Topic) {
+	for _, slot := range qs.State.Leases.Subs.OfTopic(found.Topic) {
 		if x := qs.StateInGroup(slot, found, nowMs, features); request.MaySee(user, protocol.NamesOfGroups, x.Group) {
 			if x.State == protocol.GroupRunning {
 				token := qs.State.Leases.Look(slot, found.Queue, found.Offset).Token

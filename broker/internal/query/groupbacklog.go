@@ -163,7 +163,7 @@ func (qs *Queries) groupPage(groups []string, from uint32, page *groupPage) (res
 		if !ok {
 			continue
 		}
-		subs := leases.SubsOfGroup(g.ID) // by id
+		subs := leases.Subs.OfGroup(g.ID) // by id
 		for _, slot := range subs[sort.Search(len(subs), func(i int) bool { return leases.At(subs[i]).ID >= from }):] {
 			if left <= 0 {
 				return groups, leases.At(slot).ID, time.Since(began)
@@ -188,7 +188,7 @@ func (qs *Queries) subscriptionBacklog(slot uint32, keysLeft *int) (f GroupFigur
 	sub := qs.State.Leases.At(slot)
 	topicSlot := qs.State.Topics.SlotOf(sub.Topic)
 	f = GroupFigures{
-		Topic: qs.State.Topics.Name(topicSlot), Leased: sub.Leased, BackingOff: sub.Waiting, Dead: uint64(qs.State.Leases.DeadOf(slot)),
+		Topic: qs.State.Topics.Name(topicSlot), Leased: sub.Leased, BackingOff: sub.Waiting, Dead: uint64(qs.State.Leases.At(slot).Dead),
 		Suspended: sub.Suspended,
 	}
 	for q, queueSlot := range qs.State.Topics.QueuesOf(topicSlot) {

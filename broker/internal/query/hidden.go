@@ -17,7 +17,7 @@ func hiddenError(topic string) string {
 
 // seesTopicOf reports whether u may see the topic of the subscription with the given id.
 func (qs *Queries) seesTopicOf(u *access.User, sub uint32) bool {
-	slot, ok := qs.State.Leases.SlotOf(sub)
+	slot, ok := qs.State.Leases.Subs.SlotOf(sub)
 	if !ok {
 		return false
 	}
@@ -39,7 +39,7 @@ func (qs *Queries) listHidden(o *request.Request) {
 			if !request.MaySee(o.User, protocol.NamesOfTopics, x.Topic) {
 				continue
 			}
-			for _, sub := range qs.State.Leases.SubsOf(qs.State.Topics.At(slot).ID) {
+			for _, sub := range qs.State.Leases.Subs.OfTopic(qs.State.Topics.At(slot).ID) {
 				if !qs.seesGroupOf(o.User, sub) {
 					x.Groups++
 				}

@@ -70,7 +70,7 @@ func (qs *Queries) listKeys(o *request.Request, r *protocol.NameRequest) {
 // hasWaitingKeys reports whether any key of a group has messages to deliver.
 func (qs *Queries) hasWaitingKeys(group uint32) bool {
 	leases := qs.State.Leases
-	for _, slot := range leases.SubsOfGroup(group) {
+	for _, slot := range leases.Subs.OfGroup(group) {
 		qs.EntriesHandled += leases.Queues(slot) / node.LooksPerEntry
 		for q := range leases.Queues(slot) {
 			if pos := leases.Position(slot, uint16(q)); pos.Parked > 0 || pos.Returned > 0 {
@@ -178,7 +178,7 @@ func (qs *Queries) addBudget(x *protocol.KeyOverride, key bookings.ID) {
 
 // findOne locates a message of a key. Its topic or group may have been deleted since the key was scanned.
 func (qs *Queries) findOne(k *waitingKey) {
-	sub, ok := qs.State.Leases.SlotOf(k.Sub)
+	sub, ok := qs.State.Leases.Subs.SlotOf(k.Sub)
 	if !ok {
 		return
 	}

@@ -69,7 +69,7 @@ func (qs *Queries) suspectRows(o *request.Request, rows []protocol.Lease) map[pr
 	places := map[protocol.DeadMark]bool{}
 	for i := range rows {
 		x := &rows[i]
-		if slot, _ := qs.State.Leases.SlotOf(x.Sub); qs.State.Leases.IsSuspect(slot, x.Queue, x.Offset) {
+		if slot, _ := qs.State.Leases.Subs.SlotOf(x.Sub); qs.State.Leases.IsSuspect(slot, x.Queue, x.Offset) {
 			places[protocol.DeadMark{Sub: x.Sub, Queue: x.Queue, Offset: x.Offset}] = true
 		}
 	}

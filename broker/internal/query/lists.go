@@ -56,7 +56,7 @@ func (qs *Queries) neededCopies(topicID, queueSlot uint32) uint64 {
 		return 0
 	}
 	var unfinished uint64
-	for _, sub := range qs.State.Leases.SubsOf(topicID) {
+	for _, sub := range qs.State.Leases.Subs.OfTopic(topicID) {
 		pos := qs.State.Leases.Position(sub, qs.State.Topics.Queue(queueSlot).Index)
 		if unfinished += uint64(pos.Leased) + uint64(pos.Waiting+pos.Suspended) + uint64(pos.Parked) + uint64(pos.Dead); unfinished >= copies {
 			return copies
@@ -73,7 +73,7 @@ func (qs *Queries) listGroups(o *request.Request) {
 		if !request.MaySee(o.User, protocol.NamesOfGroups, x.Name) {
 			continue
 		}
-		for _, slot := range qs.State.Leases.SubsOfGroup(id) {
+		for _, slot := range qs.State.Leases.Subs.OfGroup(id) {
 			sub := qs.State.Leases.At(slot)
 			x.Leased += sub.Leased
 			x.Waiting += sub.Waiting + sub.Suspended
@@ -114,7 +114,7 @@ func (qs *Queries) showSources(o *request.Request, r *protocol.NameRequest) {
 	if g, ok := qs.Group(o, r.Name); ok {
 		rules := declared.Load(g.Rules.GroupRules, g.Rules.InForce, qs.State.Sources.OfRules(g.ID))
 		a := protocol.ShowSourcesAnswer{Rules: rules.Sources()}
-		for _, slot := range qs.State.Leases.SubsOfGroup(g.ID) {
+		for _, slot := range qs.State.Leases.Subs.OfGroup(g.ID) {
 			id := qs.State.Leases.At(slot).Topic
 			topic := qs.State.Topics.Name(qs.State.Topics.SlotOf(id))
 			if qs.State.Sources.IsOperatorsFilter(g.ID, id) && request.MaySee(o.User, protocol.NamesOfTopics, topic) {
@@ -154,7 +154,7 @@ func (qs *Queries) showGroup(o *request.Request, r *protocol.NameRequest) {
 		}
 		a.Sessions = append(a.Sessions, info)
 	}
-	for _, slot := range qs.State.Leases.SubsOfGroup(g.ID) {
+	for _, slot := range qs.State.Leases.Subs.OfGroup(g.ID) {
 		topicSlot := qs.State.Topics.SlotOf(qs.State.Leases.At(slot).Topic)
 		for q, qSlot := range qs.State.Topics.QueuesOf(topicSlot) {
 			if len(a.Cursors) == maxShownCursors {

@@ -33,7 +33,7 @@ func (qs *Queries) listSchedules(o *request.Request, r *protocol.ListSchedulesRe
 		}
 		if page = append(page, s); o.Features&protocol.FeatureTasks != 0 {
 			a.Runs = append(a.Runs, qs.lastRun(o, name, s))
-			looked += len(qs.State.Leases.SubsOf(s.Topic))
+			looked += len(qs.State.Leases.Subs.OfTopic(s.Topic))
 		}
 		a.Rows = append(a.Rows, protocol.ScheduleRow{
 			LastMs: uint64(s.Current.SentMs), Sent: s.Current.Sent, Skipped: s.Current.Skipped, Missed: s.Current.Missed,
@@ -73,7 +73,7 @@ func (qs *Queries) listSchedules(o *request.Request, r *protocol.ListSchedulesRe
 func (qs *Queries) lastRun(o *request.Request, name string, s *state.Schedule) (worst protocol.ScheduleRun) {
 	tag, nowMs := codec.Tag(s.Message), qs.NowMs()
 	ofTask, omitted, declared := codec.Program(s.Message) != "", false, false
-	for _, slot := range qs.State.Leases.SubsOf(s.Topic) {
+	for _, slot := range qs.State.Leases.Subs.OfTopic(s.Topic) {
 		g, _ := qs.State.Sessions.GroupByID(qs.State.Leases.At(slot).Group)
 		if !request.MaySee(o.User, protocol.NamesOfGroups, qs.State.Sessions.GroupName(g.ID)) ||
 			!qs.State.Leases.Accepts(slot, codec.TagHash(tag)) {

@@ -127,7 +127,7 @@ func (j *Journal) startDelayClock() {
 	// If the wall clock is far from this clock, the previous run may have started with a wrong wall clock that has been
 	// corrected since, so its pause continues. Other restarts do not pause, because that would keep a full disk full.
 	ahead := time.Duration(c.clocks.AheadMs) * time.Millisecond
-	if position, ok := st.Leases.EpochStart(); ok && ahead.Abs() >= largeJump {
+	if position, ok := st.Leases.Epochs.Start(); ok && ahead.Abs() >= largeJump {
 		if h, err := j.log.ReadHeader(position); err == nil { // if the record was deleted, the epoch is old
 			before := time.Duration(h.WallMs)*time.Millisecond - c.At(0)
 			c.pausedUntil.Store(int64(before + CalmTime))

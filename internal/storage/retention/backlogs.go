@@ -138,7 +138,7 @@ func (r *Retention) addUnfinished(set backlogSet, frontEnd uint64) error {
 // sampleUnfinished returns a sample of the open jobs and one of the dead letters for each group that has any in q.
 func (r *Retention) sampleUnfinished(tx *journal.Tx, q state.QueueName) (samples []unfinishedSample) {
 	table := tx.State.Leases
-	for _, slot := range table.SubsOf(q.Topic) {
+	for _, slot := range table.Subs.OfTopic(q.Topic) {
 		at, group := table.Position(slot, q.Queue), table.At(slot).Group
 		open := unfinishedSample{name: plan.BacklogName{Kind: plan.OpenJobs, Group: group, Topic: q.Topic}}
 		open.messages = uint64(at.Leased + at.Waiting + at.Parked + at.Suspended)

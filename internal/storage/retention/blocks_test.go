@@ -53,7 +53,7 @@ func newBlockRig(t *testing.T, load blockLoad, fillBytes uint64) *blockRig {
 	rules := protocol.GroupRules{}.WithDefaults()
 	r.Write(func(tx *journal.Tx) {
 		st := tx.State
-		r.group, r.sub, r.session = st.Sessions.NextGroupID(), st.Leases.NextID(), st.Sessions.NextSessionID(st.Epoch)
+		r.group, r.sub, r.session = st.Sessions.NextGroupID(), st.Leases.Subs.NextID(), st.Sessions.NextSessionID(st.Epoch)
 		tx.Append(&codec.Topic{Op: codec.OpCreate, ID: blocksTopic, Queues: uint16(r.queues), Name: []byte("blocks")})
 		tx.Append(heartbeat.GroupRecord(codec.OpCreate, r.group, "billing", &rules, (&protocol.GroupRules{}).Names()))
 		tx.Append(&codec.SessionStart{Session: r.session, Group: r.group, ConsumerID: []byte("worker")})

@@ -77,7 +77,7 @@ func (d *deletion) isInLaterRound(tx *journal.Tx, m *liveMessage) (isKept bool) 
 	if at, copied := tx.State.Topics.CopyAt(queueSlot, m.Offset); copied {
 		return at.Position == m.entry.Position && d.r.mustKeep(tx, m)
 	}
-	for _, slot := range tx.State.Leases.SubsOf(m.Topic) {
+	for _, slot := range tx.State.Leases.Subs.OfTopic(m.Topic) {
 		d.r.eachKept(tx, slot, m.Queue, m.Offset, m.Offset+1, func(uint64) bool { isKept = true; return false })
 	}
 	return isKept || m.keepInQueue
@@ -124,7 +124,7 @@ func (d *deletion) add(x *round, m liveMessage) {
 // which it stopped because the round is full.
 func (d *deletion) gatherQueue(tx *journal.Tx, x *round, q codec.QueueBegin) (end uint64) {
 	room := max(1, maxCopies-len(x.live))
-	for _, slot := range tx.State.Leases.SubsOf(q.Topic) {
+	for _, slot := range tx.State.Leases.Subs.OfTopic(q.Topic) {
 		n := 0
 		d.eachLive(tx, slot, q, func(m liveMessage) bool {
 			if n++; n > room {

@@ -31,7 +31,7 @@ func (r *Retention) holdsData(tx *journal.Tx, slot uint32) bool {
 		group := st.Leases.At(slot).Group
 		return !st.IsProvisional(group) || r.isWithinHold(tx, group)
 	}
-	return !slices.ContainsFunc(st.Leases.SubsOf(sub.Topic), isPresent) && st.KeepsForFirstGroup(sub.Topic)
+	return !slices.ContainsFunc(st.Leases.Subs.OfTopic(sub.Topic), isPresent) && st.KeepsForFirstGroup(sub.Topic)
 }
 
 // isWithinHold reports whether a group has a session, its hold after the last session lasts, or the grace after its
@@ -78,7 +78,7 @@ func (r *Retention) WarnIdle() {
 	r.Hold(func(tx *journal.Tx) {
 		wall := r.Journal.WallMs(r.Clock.Mono())
 		warned := map[uint32]idleWarning{}
-		for id := range tx.State.Leases.ReadingGroups() {
+		for id := range tx.State.Leases.Subs.Groups() {
 			g, ok := tx.State.Sessions.GroupByID(id)
 			if !ok || g.Live > 0 || g.Rules.HoldMs == protocol.HoldForever {
 				continue

@@ -90,7 +90,7 @@ func (d *deletion) tryMoveHistory(reader *history.Reader, m *lease.NotedMessage)
 		copied, record.Traceback = &record.History, nil
 	}
 	err = d.ifCurrent(func(tx *journal.Tx) error {
-		slot, exists := tx.State.Leases.SlotOf(m.Sub)
+		slot, exists := tx.State.Leases.Subs.SlotOf(m.Sub)
 		if !exists {
 			moved = true
 			return nil

@@ -115,7 +115,7 @@ func (r *Retention) slowestCursor(tx *journal.Tx, q queueRange) uint64 {
 		return q.from
 	}
 	next := q.end
-	for _, slot := range tx.State.Leases.SubsOf(q.Topic) {
+	for _, slot := range tx.State.Leases.Subs.OfTopic(q.Topic) {
 		if r.holdsData(tx, slot) {
 			next = min(next, tx.State.Leases.Position(slot, q.Queue).Next)
 		}
@@ -155,7 +155,7 @@ func (p pass) lateNeeds(late lateRange, c *plan.Conditions) (needs lateNeeds, er
 	next := late.end
 	err = p.ifCurrent(func(tx *journal.Tx) error {
 		next = p.r.slowestCursor(tx, late.queueRange)
-		for _, slot := range tx.State.Leases.SubsOf(late.Topic) {
+		for _, slot := range tx.State.Leases.Subs.OfTopic(late.Topic) {
 			if p.r.holdsData(tx, slot) {
 				needs.subs = append(needs.subs, tx.State.Leases.At(slot).ID)
 			}
@@ -200,7 +200,7 @@ func (d *deletion) lateChanged(tx *journal.Tx) (changed bool) {
 			continue
 		}
 		topic = d.late[i].Topic
-		for _, slot := range tx.State.Leases.SubsOf(topic) {
+		for _, slot := range tx.State.Leases.Subs.OfTopic(topic) {
 			sub := tx.State.Leases.At(slot)
 			changed = changed || !d.checkedSubs[sub.ID] && d.r.holdsData(tx, slot)
 		}

@@ -61,7 +61,7 @@ func (r *Retention) isWanted(tx *journal.Tx, m state.MessageName, tagHash uint64
 		return isVisible(tx, m) || tx.State.HasCopiesToInherit(m.Topic)
 	}
 	table := tx.State.Leases
-	for _, slot := range table.SubsOf(m.Topic) {
+	for _, slot := range table.Subs.OfTopic(m.Topic) {
 		if table.OutlastsHold(slot, m.Queue, m.Offset) {
 			return true
 		}

@@ -18,7 +18,7 @@ func partWithoutGroup(tx *journal.Tx, topic uint32) plan.Parts {
 		return plan.Ungrouped
 	}
 	slot, ok := tx.State.Topics.WithID(topic)
-	if ok && len(tx.State.Leases.SubsOf(topic)) == 0 && tx.State.Topics.HoldsDeadLetters(slot) {
+	if ok && len(tx.State.Leases.Subs.OfTopic(topic)) == 0 && tx.State.Topics.HoldsDeadLetters(slot) {
 		return plan.DeadCopies
 	}
 	return 0

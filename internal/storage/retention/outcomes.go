@@ -66,7 +66,7 @@ func (r *Retention) eachPastHistory(s segment, before queueEnds, visit func(*lea
 		r.Hold(func(tx *journal.Tx) {
 			list, from = tx.State.Leases.PastAttemptsBetween(s.first, s.end, from, measureBatch)
 			list = slices.DeleteFunc(list, func(m lease.NotedMessage) bool {
-				slot, _ := tx.State.Leases.SlotOf(m.Sub)
+				slot, _ := tx.State.Leases.Subs.SlotOf(m.Sub)
 				q := state.QueueName{Topic: tx.State.Leases.At(slot).Topic, Queue: m.Queue}
 				return before != nil && m.Offset >= before[q] || !isVisible(tx, messageAt(q, m.Offset))
 			})

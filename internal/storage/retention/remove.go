@@ -60,7 +60,7 @@ func nextStep(tx *journal.Tx, q codec.QueueBegin) (step codec.QueueBegin, all bo
 	}
 	step = q
 	begin := tx.State.Topics.Queue(queueSlot).Begin
-	for _, slot := range tx.State.Leases.SubsOf(q.Topic) {
+	for _, slot := range tx.State.Leases.Subs.OfTopic(q.Topic) {
 		n, dropped := 0, 0
 		tx.State.Leases.UnsettledBetween(slot, q.Queue, begin, step.Begin, func(offset uint64) bool {
 			if _, kept := tx.State.Topics.CopyAt(queueSlot, offset); !kept {
@@ -87,7 +87,7 @@ func (d *deletion) isStillNeeded(tx *journal.Tx, q codec.QueueBegin) (needed boo
 	if tx.State.Topics.Queue(queueSlot).Begin < q.Begin && partWithoutGroup(tx, q.Topic).Has(d.plan.Keeps) {
 		return true
 	}
-	for _, slot := range tx.State.Leases.SubsOf(q.Topic) {
+	for _, slot := range tx.State.Leases.Subs.OfTopic(q.Topic) {
 		if needed || tx.State.Leases.Position(slot, q.Queue).Next < q.Begin && d.r.holdsData(tx, slot) {
 			return true
 		}

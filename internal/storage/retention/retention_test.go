@@ -122,7 +122,7 @@ func (r *rig) subscribe(from uint64, rules protocol.GroupRules) {
 	rules = rules.WithDefaults()
 	r.Write(func(tx *journal.Tx) {
 		st := tx.State
-		r.group, r.sub, r.session = st.Sessions.NextGroupID(), st.Leases.NextID(), st.Sessions.NextSessionID(st.Epoch)
+		r.group, r.sub, r.session = st.Sessions.NextGroupID(), st.Leases.Subs.NextID(), st.Sessions.NextSessionID(st.Epoch)
 		tx.Append(heartbeat.GroupRecord(codec.OpCreate, r.group, "billing", &rules, named))
 		tx.Append(&codec.SessionStart{Session: r.session, Group: r.group, ConsumerID: []byte("worker")})
 		tx.Append(&codec.Subscribe{Sub: r.sub, Group: r.group, Topic: topic, Starts: []uint64{from}})

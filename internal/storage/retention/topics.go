@@ -177,7 +177,7 @@ func (r *Retention) eachBelowBegin(q state.QueueName, begin uint64, do func(list
 				return
 			}
 			var offsets []uint64
-			for _, sub := range tx.State.Leases.SubsOf(q.Topic) {
+			for _, sub := range tx.State.Leases.Subs.OfTopic(q.Topic) {
 				if x := tx.State.Leases.Position(sub, q.Queue); x.Waiting+x.Parked == 0 {
 					continue
 				}

@@ -100,7 +100,7 @@ func (c *copier) trimTo(tx *journal.Tx, topic uint32, x *codec.QueueTrim, left *
 	if !ok {
 		return end
 	}
-	subs := tx.State.Leases.SubsOf(topic)
+	subs := tx.State.Leases.Subs.OfTopic(topic)
 	for _, slot := range subs { // each subscription can only lower end
 		seen, limit := 0, max(dropBatch/len(subs), 64)
 		first := end // first offset that must be copied

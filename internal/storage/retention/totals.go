@@ -124,7 +124,7 @@ func (r *Retention) unfinishedQueues() (queues []state.QueueName) {
 					continue
 				}
 				topic := tx.State.Topics.At(topics[0])
-				subs := tx.State.Leases.SubsOf(topic.ID)
+				subs := tx.State.Leases.Subs.OfTopic(topic.ID)
 				cursors += 1 + len(subs)*int(topic.Queues)
 				for q := range topic.Queues {
 					if slices.ContainsFunc(subs, func(slot uint32) bool {
@@ -144,7 +144,7 @@ func (r *Retention) unfinishedQueues() (queues []state.QueueName) {
 // chooses next, which is at most end, to limit the work.
 func (r *Retention) unfinishedFrom(tx *journal.Tx, q state.QueueName, from, end uint64) (offsets []uint64, next uint64) {
 	next = end
-	for _, slot := range tx.State.Leases.SubsOf(q.Topic) {
+	for _, slot := range tx.State.Leases.Subs.OfTopic(q.Topic) {
 		n := 0
 		r.eachKept(tx, slot, q.Queue, from, next, func(offset uint64) bool {
 			if n++; n > measureBatch {

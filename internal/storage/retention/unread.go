@@ -72,7 +72,7 @@ func (r *Retention) appendUnread(tx *journal.Tx, runs []unreadRun, q state.Queue
 	if begin, part := tx.State.Topics.Queue(queueSlot).Begin, partWithoutGroup(tx, q.Topic); begin < end && part.Has(parts) {
 		return append(runs, unreadRun{queueRange: queueRange{q, begin, end}, part: part})
 	}
-	for _, slot := range tx.State.Leases.SubsOf(q.Topic) {
+	for _, slot := range tx.State.Leases.Subs.OfTopic(q.Topic) {
 		sub, next := tx.State.Leases.At(slot), tx.State.Leases.Position(slot, q.Queue).Next
 		if next >= end || !r.holdsData(tx, slot) {
 			continue
@@ -131,7 +131,7 @@ func (p pass) setAside(u unreadRun) error {
 			return r.repairIndex(u.QueueName)
 		}
 		err = p.ifCurrent(func(tx *journal.Tx) error {
-			slot, ok := tx.State.Leases.SlotOf(u.sub)
+			slot, ok := tx.State.Leases.Subs.SlotOf(u.sub)
 			if !ok { // the group or the topic was deleted
 				u.from = u.end
 				return nil

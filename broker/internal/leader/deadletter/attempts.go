@@ -46,7 +46,7 @@ func (dl *Letters) ReachesLimit(group uint32, m *codec.Attempted, ends int, limi
 
 // isCancelled reports whether a message was cancelled while it was leased. Such a message is not retried.
 func (dl *Letters) isCancelled(m *codec.Attempted) bool {
-	slot, ok := dl.State.Leases.SlotOf(m.Sub)
+	slot, ok := dl.State.Leases.Subs.SlotOf(m.Sub)
 	return ok && dl.State.Leases.Look(slot, m.Queue, m.Offset).Progress == lease.Passed
 }
 
@@ -60,7 +60,7 @@ func (dl *Letters) CountDead(group uint32, m *codec.Attempted) {
 // NoteAttemptEnd queues an attempt that the next record ends. Call WriteAttempts after appending that record.
 func (dl *Letters) NoteAttemptEnd(x Attempt) {
 	dl.countFailure(&x)
-	if slot, ok := dl.State.Leases.SlotOf(x.Message.Sub); ok {
+	if slot, ok := dl.State.Leases.Subs.SlotOf(x.Message.Sub); ok {
 		switch got := dl.State.Leases.Look(slot, x.Message.Queue, x.Message.Offset); {
 		case got.Progress == lease.Passed: // cancelled while leased, so it is not retried
 			return
@@ -100,7 +100,7 @@ func (dl *Letters) writeAlike(list []Attempt) {
 	}
 	for i := range list {
 		m := list[i].Message
-		slot, ok := dl.State.Leases.SlotOf(m.Sub)
+		slot, ok := dl.State.Leases.Subs.SlotOf(m.Sub)
 		if !ok {
 			continue
 		}
@@ -144,7 +144,7 @@ func cutText(s string) string {
 // countFailure counts an attempt that ended without an ack, unless the job never started or an operator released it.
 func (dl *Letters) countFailure(x *Attempt) {
 	byOperator := x.End == codec.AttemptTaken && x.Error == "" // the release of a stalled consumer has an error
-	if slot, ok := dl.State.Leases.SlotOf(x.Message.Sub); ok && x.End != codec.AttemptTooLate && !byOperator {
+	if slot, ok := dl.State.Leases.Subs.SlotOf(x.Message.Sub); ok && x.End != codec.AttemptTooLate && !byOperator {
 		dl.Measures.Of(dl.State.Leases.At(slot).Group).Failed.Add(dl.Lease.Now())
 		failure := tasks.Failure(protocol.AttemptEnd(x.End), x.Error)
 		failure.Print = x.Print

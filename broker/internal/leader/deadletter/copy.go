@@ -281,7 +281,7 @@ func endWord(end protocol.AttemptEnd) string {
 // an error if it has stopped early.
 func (d *Copier) publish(rows []node.MessageRow, group string, copies []*send.Message) (err error) {
 	record := &codec.Published{Sub: rows[0].Sub}
-	slot, ok := d.State.Leases.SlotOf(record.Sub)
+	slot, ok := d.State.Leases.Subs.SlotOf(record.Sub)
 	if !ok {
 		return nil
 	}

@@ -117,7 +117,7 @@ func (dl *Letters) DropExpired() {
 	}
 	for range min(scanSlice, subs) {
 		dl.lastExpiryScan = (dl.lastExpiryScan + 1) % subs
-		if dl.State.Leases.DeadOf(dl.lastExpiryScan) > 0 && dl.dropExpiredOf(dl.lastExpiryScan) {
+		if dl.State.Leases.At(dl.lastExpiryScan).Dead > 0 && dl.dropExpiredOf(dl.lastExpiryScan) {
 			return
 		}
 	}

@@ -71,7 +71,7 @@ func (d *Copier) flushSlice(id uint32) (more bool, err error) {
 func (d *Copier) uncopiedOf(id uint32) (rows []node.MessageRow, group string, err error) {
 	d.Lock()
 	defer d.Unlock()
-	slot, ok := d.State.Leases.SlotOf(id)
+	slot, ok := d.State.Leases.Subs.SlotOf(id)
 	if !ok || d.HasFailed.Load() || d.State.Leases.UnpublishedOf(slot) == 0 {
 		return nil, "", nil
 	}
@@ -122,7 +122,7 @@ func (d *Copier) subscriptionsNamedBy(o *request.Request) []uint32 {
 	case *protocol.NameRequest:
 		if o.Code != protocol.OpDeleteGroup {
 			if slot, ok := d.State.Topics.Named(r.Name); ok {
-				return d.State.Leases.SubsOf(d.State.Topics.At(slot).ID)
+				return d.State.Leases.Subs.OfTopic(d.State.Topics.At(slot).ID)
 			}
 			return nil
 		}

@@ -141,7 +141,7 @@ func (lr *LateRetries) next() (list []blocker, more bool, pause time.Duration) {
 	n := min(len(lr.unread), blockerSlice)
 	for _, b := range lr.unread[:n] {
 		if look, ok := lr.State.Leases.LookAtBlocker(b); ok && !look.Retried && !look.HasWaited {
-			slot, _ := lr.State.Leases.SlotOf(b.Sub)
+			slot, _ := lr.State.Leases.Subs.SlotOf(b.Sub)
 			list = append(list, blocker{
 				Blocker: b, topic: lr.State.Leases.At(slot).Topic, look: look, isAside: lr.State.Leases.IsAside(slot, b.Queue, b.Offset),
 			})
@@ -199,7 +199,7 @@ func (lr *LateRetries) EndIfLate(sub uint32, m state.MessageName, deadline codec
 // EndMissed is EndIfLate for a caller that holds the lock, and knows that the deadline has passed. ended is as for
 // WasRetried.
 func (lr *LateRetries) EndMissed(m codec.JobPlace, ended []codec.Attempt) (late bool) {
-	slot, ok := lr.State.Leases.SlotOf(m.Sub)
+	slot, ok := lr.State.Leases.Subs.SlotOf(m.Sub)
 	if !ok {
 		return false
 	}
@@ -216,7 +216,7 @@ func (lr *LateRetries) EndMissed(m codec.JobPlace, ended []codec.Attempt) (late 
 }
 
 func (lr *LateRetries) makeDead(b lease.Blocker) {
-	slot, _ := lr.State.Leases.SlotOf(b.Sub)
+	slot, _ := lr.State.Leases.Subs.SlotOf(b.Sub)
 	m := codec.Attempted{Sub: b.Sub, Queue: b.Queue, Offset: b.Offset, Token: b.Token}
 	lr.letters.CountDead(lr.State.Leases.At(slot).Group, &m)
 	lr.letters.NoteAttemptEnd(Attempt{End: codec.AttemptTooLate, Message: m})

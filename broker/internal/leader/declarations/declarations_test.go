@@ -96,7 +96,7 @@ func (w *world) ReplaceRules(g *heartbeat.Group, rules protocol.GroupRules, set 
 }
 
 func (w *world) Subscribe(group, _ uint32, filter, starts []uint64) (lease.Sub, error) {
-	w.Append(&codec.Subscribe{Sub: w.st.Leases.NextID(), Group: group, Topic: topicID, Filter: filter, Starts: starts})
+	w.Append(&codec.Subscribe{Sub: w.st.Leases.Subs.NextID(), Group: group, Topic: topicID, Filter: filter, Starts: starts})
 	sub, _ := w.st.Leases.Find(group, topicID)
 	return sub, nil
 }

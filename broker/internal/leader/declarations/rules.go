@@ -53,7 +53,7 @@ func (dc *Declarations) rightToGroup(o *request.Request, id uint32, topic string
 		topicSlot := dc.state.Topics.SlotOf(dc.state.Leases.At(subSlot).Topic)
 		return !codec.IsUnsubscribed(dc.state.Leases.Filter(subSlot)) && !mayConsume(dc.state.Topics.Name(topicSlot))
 	}
-	if dc.log.Format() < codec.WorkersFormat || !mayConsume(topic) || slices.ContainsFunc(dc.state.Leases.SubsOfGroup(id), isForeign) {
+	if dc.log.Format() < codec.WorkersFormat || !mayConsume(topic) || slices.ContainsFunc(dc.state.Leases.Subs.OfGroup(id), isForeign) {
 		return declared.NoRight
 	}
 	return declared.MayConsumeAll

@@ -76,7 +76,7 @@ func (dc *Declarations) DecideTasks(o *request.Request, topic string) {
 // awaitsOtherGroup reports whether a group that reads the topic has a worker whose declaration is not known. No event
 // may tell the topic when that ends, so its tasks are decided again after that group's session timeout.
 func (t *topicClaims) awaitsOtherGroup() (awaits bool) {
-	for _, slot := range t.state.Leases.SubsOf(t.id) {
+	for _, slot := range t.state.Leases.Subs.OfTopic(t.id) {
 		if other, _ := t.state.Sessions.GroupByID(t.state.Leases.At(slot).Group); t.Declarations.hasUnknown(other.ID) {
 			t.decideAt(t.byGroup[t.group], t.log.NowMs()+int64(other.Rules.SessionTimeoutMs))
 			awaits = true

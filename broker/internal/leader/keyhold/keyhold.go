@@ -62,7 +62,7 @@ func (kh *Holds) LeasesOfSub(slot uint32) (list []Revocation) {
 // LeasesOfSession lists the leases of a session.
 func (kh *Holds) LeasesOfSession(s *heartbeat.Session) (list []Revocation) {
 	kh.State.Leases.HeldBy(s.Slot, func(subID uint32, queue uint16, offset, token uint64, _, _ uint8) {
-		slot, _ := kh.State.Leases.SlotOf(subID)
+		slot, _ := kh.State.Leases.Subs.SlotOf(subID)
 		list = append(list, Revocation{s.ID, slot, queue, offset, token})
 	})
 	return list

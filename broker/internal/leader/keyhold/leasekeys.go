@@ -28,7 +28,7 @@ type unkeyedHold struct {
 
 // NoteUnkeyed notes a message that was just leased without a grant that names its key.
 func (kh *Holds) NoteUnkeyed(subID uint32, queue uint16, offset uint64) {
-	slot, ok := kh.State.Leases.SlotOf(subID)
+	slot, ok := kh.State.Leases.Subs.SlotOf(subID)
 	if !ok {
 		return
 	}
@@ -85,7 +85,7 @@ func (kh *Holds) learnKeysOfLeases(group uint32) (done bool) {
 	var found []codec.LeaseKey
 	seen := map[unkeyedLease]bool{}
 	for _, x := range kh.unkeyed[group] {
-		slot, ok := kh.State.Leases.SlotOf(x.sub)
+		slot, ok := kh.State.Leases.Subs.SlotOf(x.sub)
 		if !ok || seen[x] || !kh.State.Leases.LacksKey(slot, x.queue, x.offset) {
 			continue
 		}
@@ -192,7 +192,7 @@ func (kh *Holds) KeyRefuses(r *lease.Receipt) bool {
 	if !table.Keys.HasKeyRules(r.Group) {
 		return false
 	}
-	slot, _ := table.SlotOf(r.Sub)
+	slot, _ := table.Subs.SlotOf(r.Sub)
 	if _, leased := table.Granted(slot, r.Queue, r.Offset); leased { // it replaces an older lease of the message
 		return false
 	}
@@ -206,7 +206,7 @@ func (kh *Holds) KeyRefuses(r *lease.Receipt) bool {
 // RefundStart returns the start that a lease has used to the rates of its key and its group, because no handler has
 // seen the message. The caller then appends the record that ends the lease.
 func (kh *Holds) RefundStart(subID uint32, queue uint16, offset uint64) {
-	slot, ok := kh.State.Leases.SlotOf(subID)
+	slot, ok := kh.State.Leases.Subs.SlotOf(subID)
 	if !ok || !kh.State.Leases.Keys.HasKeyRules(kh.State.Leases.At(slot).Group) {
 		return
 	}

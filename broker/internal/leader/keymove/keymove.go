@@ -60,7 +60,7 @@ func New(nd *node.Node, client request.Client, next *state.Shards) *Check {
 		if st.Topics.HoldsDeadLetters(topicSlot) { // only the broker sends to it
 			continue
 		}
-		for _, subSlot := range st.Leases.SubsOf(id) {
+		for _, subSlot := range st.Leases.Subs.OfTopic(id) {
 			sub := st.Leases.At(subSlot)
 			g, _ := st.Sessions.GroupByID(sub.Group)
 			if (g.Rules.Assigned || st.Leases.Keys.LimitsKeys(g.ID)) && !nd.IsUnsubscribed(subSlot) {
@@ -214,7 +214,7 @@ func (c *Check) checkOpenJobs(topicID uint32, r reader, q uint16) error {
 
 // openOffsets returns a page of the jobs that a later job of their key must wait for, and where the next page begins.
 func openOffsets(st *state.State, subID uint32, q uint16, from, end uint64) (offsets []uint64, next uint64) {
-	slot, ok := st.Leases.SlotOf(subID)
+	slot, ok := st.Leases.Subs.SlotOf(subID)
 	if !ok {
 		return nil, end
 	}

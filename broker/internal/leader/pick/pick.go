@@ -166,7 +166,7 @@ type keyQueueUse struct {
 func (p *Picker) Begin(table *lease.Table, topic Topic, terms *Terms, turns *Turns) {
 	p.Plan = Plan{Runs: p.Runs[:0], Keys: p.Keys[:0], Rows: p.Rows[:0], Read: p.Read[:0]}
 	p.table, p.topic, p.Terms, p.turns = table, topic, terms, *turns
-	p.mode, p.hasSuspects = taking, table.HasSuspects(terms.Sub)
+	p.mode, p.hasSuspects = taking, table.Suspects(terms.Sub) > 0
 	p.bytes, p.firstDeliveries, p.blocked = 0, 0, 0
 	for _, n := range p.touched {
 		p.queues[n].touched = false

@@ -68,7 +68,7 @@ func newTestBroker(t *testing.T, pos string, header *command) *testBroker {
 	b.table.LevelQueues = func(uint32) uint16 { return b.terms.LevelQueues }
 	b.table.StartEpoch(epoch, 0)
 	b.table.Subscribe(&codec.Subscribe{Sub: subID, Group: groupID, Topic: topicID, Starts: make([]uint64, n)})
-	b.terms.Sub, _ = b.table.SlotOf(subID)
+	b.terms.Sub, _ = b.table.Subs.SlotOf(subID)
 	header.name = "limits" // the defaults
 	b.run(header)
 	return b

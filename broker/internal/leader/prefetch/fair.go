@@ -78,7 +78,7 @@ func (g *Grants) EndRestrictions(nowMs int64, wake func(slot uint32)) {
 	for sub := range g.restricted {
 		if !g.mayBeWaiting(sub, nowMs) {
 			delete(g.restricted, sub)
-			for _, slot := range g.node.State.Leases.SubsOfGroup(sub.group) {
+			for _, slot := range g.node.State.Leases.Subs.OfGroup(sub.group) {
 				wake(slot)
 			}
 		}

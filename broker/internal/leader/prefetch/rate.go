@@ -30,7 +30,7 @@ func allowsPrefetch(spacingUs int64) bool { return spacingUs > 0 && spacingUs <=
 func (g *Grants) TakeOver(group uint32) {
 	table := g.node.State.Leases
 	spacingUs, leased := table.Keys.StartSpacingUs(group), 0
-	for _, slot := range table.SubsOfGroup(group) {
+	for _, slot := range table.Subs.OfGroup(group) {
 		leased += int(table.At(slot).Leased)
 	}
 	if allowsPrefetch(spacingUs) && leased > 0 {

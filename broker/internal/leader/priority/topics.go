@@ -48,7 +48,7 @@ func Prepare(nd *node.Node, r *protocol.PutTopicRequest) (queues uint16, err err
 // checkLevels returns a refusal if a topic, which is zero if it does not exist yet, cannot have n queues per level.
 func checkLevels(nd *node.Node, name string, topic *state.Topic, n int) error {
 	st := nd.State
-	more, subs := n*protocol.PriorityLevels-int(topic.Queues), st.Leases.SubsOf(topic.ID)
+	more, subs := n*protocol.PriorityLevels-int(topic.Queues), st.Leases.Subs.OfTopic(topic.ID)
 	switch {
 	case more == 0:
 		return nil
@@ -97,7 +97,7 @@ func CheckSubscription(st *state.State, group, topicSlot uint32) error {
 
 // CheckAssign returns a refusal if a group cannot become assigned, because it reads a topic with priorities.
 func CheckAssign(st *state.State, group uint32) error {
-	for _, sub := range st.Leases.SubsOfGroup(group) {
+	for _, sub := range st.Leases.Subs.OfGroup(group) {
 		if slot := st.Topics.SlotOf(st.Leases.At(sub).Topic); st.Topics.At(slot).Rules.LevelQueues != 0 {
 			return assignedConflict(st, group, st.Topics.Name(slot))
 		}

@@ -189,7 +189,7 @@ func (ss *Steps) bySubscription(jobs []codec.JobPlace) iter.Seq2[*lease.Sub, []c
 			return cmp.Or(cmp.Compare(a.Sub, b.Sub), cmp.Compare(a.Offset, b.Offset), cmp.Compare(a.Queue, b.Queue))
 		})
 		for rest := slices.Compact(jobs); len(rest) > 0; {
-			slot, _ := ss.State.Leases.SlotOf(rest[0].Sub)
+			slot, _ := ss.State.Leases.Subs.SlotOf(rest[0].Sub)
 			sub := ss.State.Leases.At(slot)
 			var messages []codec.HeldMessage
 			for ; len(rest) > 0 && rest[0].Sub == sub.ID; rest = rest[1:] {

@@ -121,7 +121,7 @@ func (ss *Steps) ancestry(first codec.JobPlace) iter.Seq2[uint32, codec.JobPlace
 	return func(yield func(uint32, codec.JobPlace) bool) {
 		leases, job := ss.State.Leases, first
 		for range maxAncestors {
-			slot, ok := leases.SlotOf(job.Sub)
+			slot, ok := leases.Subs.SlotOf(job.Sub)
 			if !ok || !yield(slot, job) {
 				return
 			}

@@ -205,7 +205,7 @@ func (s *outputs) freeDue(nowMs int64, isLeased, willContinue func(*output) bool
 
 // isLeased reports whether the attempt of o is still running.
 func (ws *Waits) isLeased(o *output) bool {
-	slot, ok := ws.State.Leases.SlotOf(o.sub)
+	slot, ok := ws.State.Leases.Subs.SlotOf(o.sub)
 	if !ok {
 		return false
 	}
@@ -314,7 +314,7 @@ func (ws *Waits) OutputBytesToRecord(r *lease.Receipt, outputBytes uint32) uint3
 // that the result was discarded without a record.
 func (ws *Waits) EndAttempt(r *lease.Receipt, outputBytes uint32, lostResult bool) {
 	if lostResult {
-		slot, _ := ws.State.Leases.SlotOf(r.Sub)
+		slot, _ := ws.State.Leases.Subs.SlotOf(r.Sub)
 		ws.lostResults.add(ws.State.Leases, slot, r.Queue, span{r.Offset, r.Offset + 1})
 	}
 	if outputBytes == 0 {

@@ -112,7 +112,7 @@ func (ws *Waits) parkForRetry(w *wait, err error) error {
 func (ws *Waits) wasDropped(m state.MessageName) bool {
 	ws.Lock()
 	defer ws.Unlock()
-	return slices.ContainsFunc(ws.State.Leases.SubsOf(m.Topic), func(slot uint32) bool {
+	return slices.ContainsFunc(ws.State.Leases.Subs.OfTopic(m.Topic), func(slot uint32) bool {
 		return ws.dropped.has(ws.State.Leases, slot, m.Queue, m.Offset)
 	})
 }
@@ -200,7 +200,7 @@ func (ws *Waits) readResult(w *wait, kept *codec.KeptResult) (codec.ResultCopy, 
 			return r, err
 		}
 		ws.Hold(func(*journal.Tx) {
-			if slot, ok := ws.State.Leases.SlotOf(w.sub); ok {
+			if slot, ok := ws.State.Leases.Subs.SlotOf(w.sub); ok {
 				if now, ok := ws.State.Leases.Results.Of(slot, w.id, w.arrivedMs); ok && now.SinceMs == kept.SinceMs {
 					position = now.Position
 				}

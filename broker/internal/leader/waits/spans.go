@@ -69,7 +69,7 @@ func (s *spans) has(leases *lease.Table, slot uint32, queue uint16, offset uint6
 // forgetDeleted removes the jobs of subscriptions that no longer exist.
 func (s *spans) forgetDeleted(leases *lease.Table) {
 	for key, q := range s.byQueue {
-		if _, ok := leases.SlotOf(key.sub); !ok {
+		if _, ok := leases.Subs.SlotOf(key.sub); !ok {
 			s.count -= len(q.list)
 			delete(s.byQueue, key)
 		}

@@ -138,7 +138,7 @@ func New(nd *node.Node, progress ProgressFunc, endIfLate EndIfLateFunc, addFacts
 
 // TakeOver must be called when the node's state is complete, before the first request.
 func (ws *Waits) TakeOver() {
-	ws.ledMs, ws.outputs.lostToken = ws.NowMs(), ws.State.Leases.NewestToken()
+	ws.ledMs, ws.outputs.lostToken = ws.NowMs(), ws.State.Leases.Epochs.NewestToken()
 	ws.State.Leases.OnDropped = ws.jobsDropped
 }
 
@@ -355,7 +355,7 @@ func (ws *Waits) NextTimer() (atMs int64, ok bool) { return ws.wheel.Next() }
 func (ws *Waits) Tick(nowMs int64) (more bool) {
 	leases := ws.State.Leases
 	now := generation{
-		userChanges: ws.UserChanges.Load(), moves: leases.Moves(), drops: leases.Drops(), nextSub: leases.NextID(),
+		userChanges: ws.UserChanges.Load(), moves: leases.Moves(), drops: leases.Drops(), nextSub: leases.Subs.NextID(),
 		topics: ws.State.Topics.Count(), groups: ws.State.Sessions.GroupCount(), failed: ws.HasFailed.Load(),
 	}
 	if now != ws.seen {
