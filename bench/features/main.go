@@ -220,7 +220,7 @@ func (r *runner) runRounds(ctx context.Context, rows []*row) (numFailed int) {
 		for _, row := range rows {
 			for i := range numSides {
 				s := (i + side(round)) % numSides
-				if r.programs[s] == "" {
+				if r.programs[s] == "" || s == previous && row.IsNew && r.previous == versions.PreviousRelease {
 					continue
 				}
 				result, err := r.runTrial(ctx, row, s)

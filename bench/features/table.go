@@ -29,6 +29,7 @@ type row struct {
 	Name, Plain  string
 	Jobs         int
 	NeedsRelease bool               // its worker is that of the previous release
+	IsNew        bool               // the previous release lacks its feature
 	results      [numSides][]result // by round
 }
 
@@ -145,7 +146,8 @@ func formatRatios(a, b []result) string {
 }
 
 func printTable(w io.Writer, rows []*row, s slow.Setting) {
-	hasPrevious, hasControl := len(rows[0].results[previous]) > 0, len(rows[0].results[control]) > 0
+	hasPrevious := slices.ContainsFunc(rows, func(r *row) bool { return len(r.results[previous]) > 0 })
+	hasControl := len(rows[0].results[control]) > 0
 	columns, header := columnsFor(rows, s), []string{"row", "jobs"}
 	for _, c := range columns {
 		header = append(header, c.title)

@@ -47,6 +47,8 @@ func (t *trial) handle(ctx context.Context, d *client.Delivery) (err error) {
 		must(d.Emit(body))
 	case checkpoint:
 		must(d.SaveCheckpoint(ctx, body))
+	case book:
+		bookAndCorrect(ctx, d)
 	case failOnce:
 		if d.Failures == 0 {
 			return errFirstAttempt

@@ -32,6 +32,9 @@ func (t *trial) setUp() {
 	rules := t.group
 	rules.Profile, t.topic.Queues = "jobs", 8
 	must(t.client.CreateGroupWith(ctx, group, rules))
+	if t.action == book {
+		<-start(t.leasemq("group", "update", group, "--budget", unreachedBudget))
+	}
 	t.topics = []string{topic}
 	for i := 1; i < t.numTopics; i++ {
 		t.topics = append(t.topics, topic+strconv.Itoa(i))

@@ -64,6 +64,7 @@ func main() {
 		Name, Plain  string
 		Jobs         int
 		NeedsRelease bool // the row needs -released
+		IsNew        bool // the previous release lacks its feature
 	}
 	var list []row
 	for _, p := range paths {
@@ -74,7 +75,10 @@ func main() {
 			}
 			for _, factor := range []int{1, 10} {
 				size := fmt.Sprint("/x", factor)
-				r := row{p.rowName(s.feature) + size, p.plainName() + size, max(1, int(float64(s.jobs*factor)**scale)), p.via == previousGo}
+				r := row{
+					p.rowName(s.feature) + size, p.plainName() + size, max(1, int(float64(s.jobs*factor)**scale)),
+					p.via == previousGo, f.action == book,
+				}
 				if r.Name == *rowName {
 					printJSON(runTrial(p, f, r.Jobs))
 					return

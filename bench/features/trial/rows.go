@@ -38,6 +38,7 @@ const (
 	setResult   action = "result"
 	emit        action = "output"
 	checkpoint  action = "checkpoint"
+	book        action = "book" // and correct the booking, under unreachedBudget
 	failOnce    action = "retry"
 	reject      action = "reject"
 	runTask     action = "task"
@@ -79,6 +80,7 @@ var features = map[string]feature{
 	"results":          {action: setResult},
 	"output":           {action: emit},
 	"checkpoints":      {action: checkpoint},
+	"bookings":         {action: book},
 	"retries":          {group: client.GroupOptions{BackOff: client.BackOffNone}, action: failOnce},
 	"dead":             {action: reject},
 	"retrying":         {group: client.GroupOptions{BackOff: client.BackOffFixed, BackOffMin: time.Hour}, action: failOnce},
@@ -125,14 +127,14 @@ var paths = []path{
 		{"fair-pair", 2000}, {"fair-pair-10ms", 800},
 		{"varying-handlers", 1000}, {"priorities", 30_000}, {"unique-keys", 30_000}, {"large", 200}, {"many-topics", 20_000},
 		{"results", 20_000}, {"output", 10_000}, {"checkpoints", 1000}, {"retries", 10_000}, {"dead", 10_000},
-		{"tasks", 20_000}, {"steps", 500},
+		{"tasks", 20_000}, {"steps", 500}, {"bookings", 2000},
 	}},
 	{"", "go", workInGo, "", []sized{{"json", 10_000}, {"filtered-json", 2000}}},
 	{"", "go", workInGo, "", []sized{{"backlog", cacheJobs}, {"backlog-ordered", cacheJobs}, {"backlog-fair", cacheJobs}}},
 	{"", previousGo, workInPreviousGo, "json/go", []sized{{"json", 10_000}}},
 	{"", "python", workInPython, "", []sized{
 		{"plain", 3000}, {"ordered", 2000}, {"large", 200}, {"results", 1000}, {"output", 1000}, {"checkpoints", 500},
-		{"retries", 500}, {"tasks", 1000}, {"steps", 200},
+		{"retries", 500}, {"tasks", 1000}, {"steps", 200}, {"bookings", 500},
 	}},
 	{"", "work", workPersistently, "", []sized{
 		{"plain", 5000}, {"ordered", 2000}, {"results", 3000}, {"output", 3000}, {"checkpoints", 1000}, {"retries", 2000},

@@ -17,6 +17,8 @@ def handle(job: leasemq.Job) -> bytes:
         job.emit(job.body)
     elif ACTION == "checkpoint":
         job.checkpoint(job.body)
+    elif ACTION == "book":
+        job.book(100).correct(60)
     elif ACTION == "retry" and job.attempt == 1:
         raise leasemq.Retry(after="1ms")
     done.append(job.body[:HEAD_BYTES].decode())
