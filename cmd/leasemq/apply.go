@@ -61,6 +61,7 @@ file. Objects and settings that the file does not mention stay as they are. A li
 previous list. Users must exist already, because the file has no passwords.
 
 Keys and values are the flags of 'topic create', 'group create' and 'user add --limit'. 'leasemq export' writes such a file.
+An entry under a group's "keys" has running, rate and budget of 'group key', and leaves the key's pause as it is.
 An entry under "schedules" has the flags of 'schedule put' and a body, and replaces the whole schedule. A warning names
 the schedules that the file does not have, and --prune-schedules deletes them. Both ignore the schedules of workers.
 
@@ -223,8 +224,8 @@ func (a *app) exportCommand() *cobra.Command {
 		Use:   "export",
 		Short: "Print topics, groups, bindings, schedules and users' rights as a file for 'leasemq apply'",
 		Long: `Prints the settings of the topics, groups, schedules and users as YAML, sorted by name; with -o json as JSON, which
-'leasemq apply' reads too. The file has no passwords, stored messages, positions, pauses or limits of single keys:
-'leasemq backup' copies those. A warning names the groups and schedules that have such pauses or limits.
+'leasemq apply' reads too. The file has no passwords, stored messages, positions or pauses: 'leasemq backup' copies
+those. A warning names the groups and schedules that have pauses.
 
 The file omits the rules of groups that come from defaults, profiles or workers, so that workers still decide them after
 'leasemq apply'. It includes the schedules of tasks, which then override those in the code.

@@ -68,3 +68,40 @@ func TestTheBudgetOfAKeyIsIndependentOfItsOtherLimitsAndItsPause(t *testing.T) {
 		wantAll(t, at(t, b, "", "group", "keys", "g", "-o", "json").stdout, `"budget":-1`, `"own_budget":true`)
 	})
 }
+
+func TestDefinitionsCarryBudgetsWithTheirPeriods(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		b := newBroker(t)
+		applied(t, b, "groups: {g: {budget: 90000/m, key-budget: 500/s, max-rate: 9, burst: 3, max-running: 4}}")
+		file := exported(t, b)
+		wantAll(t, file, " budget: 90000/m\n", "key-budget: 500/s\n", "burst: 3\n", "max-running: 4\n")
+		if got := applied(t, b, file).stdout; got != "nothing to change\n" {
+			t.Errorf("the export changes the broker: %s", got)
+		}
+		r := leasemq(t, strings.NewReader("groups: {g: {budget: 5}}"), "apply", "-", "--addr", b.Addr)
+		wantAll(t, r.stderr, "has no period")
+	})
+}
+
+func TestDefinitionsCarryTheLimitsOfKeysAndKeepTheirPauses(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		source, target := newBroker(t), newBroker(t)
+		applied(t, source, `groups: {g: {keys: {"a: b": {running: 2, rate: 5/s, budget: 500/m}, "007": {budget: -1}}}}`)
+		file := exported(t, source)
+		wantAll(t, file, "running: 2\n", "rate: 5/s\n", "budget: 500/m\n", "budget: -1\n")
+		applied(t, target, file)
+		if got := exported(t, target); got != file || applied(t, target, file).stdout != "nothing to change\n" {
+			t.Errorf("the copy is\n%s\nwant\n%s", got, file)
+		}
+		at(t, target, "", "group", "key", "g", "a: b", "--pause")
+		wantAll(t, applied(t, target, `groups: {g: {keys: {"a: b": {budget: 9/h}}}}`).stdout, "budget: 500/m -> 9/h")
+		table := strings.Join(strings.Fields(at(t, target, "", "group", "keys", "g").stdout), " ")
+		wantAll(t, table, "2 5 9/h 0 the key paused")
+		for _, limit := range []string{"budget: 5", "budget: 0/m", "rate: 5/2h", "running: 0"} {
+			text := strings.NewReader("groups: {g: {keys: {a: {" + limit + "}}}}")
+			if r := leasemq(t, text, "apply", "-", "--addr", target.Addr); r.code != exitUsage {
+				t.Errorf("%s: exit code %d, %s", limit, r.code, r.stderr)
+			}
+		}
+	})
+}

@@ -230,9 +230,9 @@ func TestNoSettingChangesUnseen(t *testing.T) {
 		s.says("groups: {h: {max-rate: 100}}", "apply - --dry-run", 0, "the rate of group h counts per 24h")
 		s.ok("group update h --max-rate 100", "the rate is now 100 per 24h")
 
-		s.ok("group key g tenant --running 1")
+		s.ok("group key g tenant --running 1 --pause")
 		s.ok("group pause h")
-		s.ok("export", "leasemq: the limits that 'leasemq group key' has set in group g", "leasemq: the pause of group h")
+		s.ok("export", "leasemq: the pauses of keys in group g", "leasemq: the pause of group h")
 
 		s.ok("schedule put s --topic a --every 1h --tag x")
 		s.ok("schedule put s --topic b --every 1h", "topic: a -> b", `tag: x -> ""`)

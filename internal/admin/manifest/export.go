@@ -142,8 +142,10 @@ func (e *exporter) writeGroups(ctx context.Context) error {
 		if have.rules.PauseMs != 0 {
 			e.warn(2, "the pause of group %s is left out", g.Name)
 		}
-		if err := e.warnOfKeyLimits(ctx, g.Name); err != nil {
-			return err
+		if !e.withAllRules { // shards may differ in the limits of keys, because each has its own keys
+			if err := e.writeOrderKeys(ctx, g.Name); err != nil {
+				return err
+			}
 		}
 		if len(have.topics) > 0 {
 			e.line(2, "topics:")
@@ -199,22 +201,6 @@ func storedProfile(rules protocol.GroupRules, sources plumbing.Sources) (best *p
 		}
 	}
 	return best
-}
-
-func (e *exporter) warnOfKeyLimits(ctx context.Context, group string) error {
-	var keys []client.Key
-	err := e.within(ctx, func(ctx context.Context) (err error) {
-		keys, err = e.Client.Keys(ctx, group)
-		return err
-	})
-	if err != nil && !errors.Is(err, client.ErrGroupNotFound) {
-		return fmt.Errorf("reading the keys of group %s: %w", group, err)
-	}
-	if slices.ContainsFunc(keys, func(k client.Key) bool { return k.Own || k.Paused && k.PauseLeft == 0 }) {
-		e.warn(2, "the limits that 'leasemq group key' has set in group %s are left out; "+
-			"'leasemq group keys %[1]s' lists them", group)
-	}
-	return nil
 }
 
 func (e *exporter) writeBinding(ctx context.Context, group, topic string, isOperatorsFilter bool) error {

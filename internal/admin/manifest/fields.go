@@ -33,7 +33,11 @@ func opposite(x *protocol.Rule) *protocol.Rule {
 
 func groupFields(rules protocol.GroupRules) (fields []field) {
 	for _, x := range groupRules() {
-		fields = append(fields, field{x.Flag, groupRuleText(x, x.Get(&rules))})
+		text := groupRuleText(x, x.Get(&rules))
+		if units := x.Get(&rules); x.IsBudget() && units != 0 { // apply refuses a budget without its period
+			text = protocol.TextOfBudget(uint32(units), uint32(x.Period().Get(&rules)))
+		}
+		fields = append(fields, field{x.Flag, text})
 	}
 	return fields
 }

@@ -48,6 +48,7 @@ type group struct {
 	rules    protocol.GroupRules // as in an update: a zero field is not mentioned
 	named    protocol.GroupRules // rules without the values of the profile
 	bindings []binding
+	keys     []orderKey
 }
 
 // binding has the name of its topic.

@@ -179,6 +179,7 @@ func (p *parser) readGroup(n node) group {
 	var profile, heartbeats *protocol.Profile
 	known := keys{
 		"topics": func(n node) { g.bindings = p.readBindings(g.name, n) },
+		"keys":   func(n node) { g.keys = p.readOrderKeys(n) },
 		"profile": p.scalar(func(text string) (err error) {
 			profile, err = protocol.ProfileNamed(text)
 			return err

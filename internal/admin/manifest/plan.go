@@ -31,9 +31,11 @@ type Plan struct {
 // Change creates, updates or deletes one object.
 type Change struct {
 	Action string `json:"action"`          // create, update or delete
-	Kind   string `json:"kind"`            // topic, group, binding, schedule or user
-	Name   string `json:"name"`            // of a binding: its group
+	Kind   string `json:"kind"`            // topic, group, key, binding, schedule or user
+	Name   string `json:"name"`            // of a key or a binding: its group
 	Topic  string `json:"topic,omitempty"` // of a binding
+
+	OrderKey string `json:"order_key,omitempty"`
 	// Fields are the settings that change. For a new object they are those that differ from the defaults.
 	Fields []FieldChange `json:"fields,omitempty"`
 	Done   bool          `json:"done"`
@@ -54,6 +56,9 @@ const create, update, remove = "create", "update", "delete"
 func (c *Change) Object() string {
 	if c.Topic != "" {
 		return fmt.Sprintf("binding of group %s to topic %s", c.Name, c.Topic)
+	}
+	if c.OrderKey != "" {
+		return fmt.Sprintf("key %s of group %s", quote(c.OrderKey), c.Name)
 	}
 	return c.Kind + " " + c.Name
 }
@@ -299,6 +304,9 @@ func (p *planner) planGroup(ctx context.Context, g group) error {
 		}
 	}
 	p.addChange(c, before, after)
+	if err := p.planOrderKeys(ctx, g, want.Assigned); err != nil {
+		return err
+	}
 	topics := slices.Clone(state.topics)
 	for _, b := range g.bindings {
 		topics = append(topics, b.name)
