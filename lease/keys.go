@@ -193,6 +193,12 @@ func (t *Table) KeyPauseEndMs(slot uint32, queue uint16, offset uint64) uint64 {
 	return 0
 }
 
+// IsKeyAtBudget reports whether the budget of a due message's key lets no job start.
+func (t *Table) IsKeyAtBudget(slot uint32, queue uint16, offset uint64) bool {
+	l := t.keyQueueOfDue(slot, queue, offset)
+	return l != 0 && t.Keys.IsAtBudget(t.Keys.KeyOf(l))
+}
+
 // keyQueueOfDue returns the key queue of a message that is due, or 0 if it has none.
 func (t *Table) keyQueueOfDue(slot uint32, queue uint16, offset uint64) uint32 {
 	if i, e := t.lookup(slot, queue, offset); e != nil && e.state == requeued && e.ready {

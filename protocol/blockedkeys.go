@@ -40,6 +40,7 @@ const (
 	BlockedByPause     BlockCause = 6 // the key is paused
 	BlockedByRate      BlockCause = 7
 	BlockedByRevoked   BlockCause = 8 // the handler of a revoked lease may still be running
+	BlockedByBudget    BlockCause = 9 // needs version 3 of the protocol; older connections get BlockedByRate
 )
 
 // BlockedKey is an order key with blocked jobs. The fields from MessageID on describe the job that blocks it. They are

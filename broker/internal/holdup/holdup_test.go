@@ -101,6 +101,7 @@ func TestAReasonAppliesOnlyToTheJobsThatItStops(t *testing.T) {
 		{"a full session", func(s *Subscription) { s.AddSession(1, Session{Leases: 1, MaxLeases: 1}) }, unread, SessionLeases, leaseRoom},
 		{"a high rate", func(s *Subscription) { s.Rated, s.RateRoom, s.AtRate = true, 1, true }, unread, Rate, leaseRoom},
 		{"a rate and blocked jobs", func(s *Subscription) { s.AtRate = true }, blocked, Keys, leaseRoom},
+		{"a key at its budget", func(*Subscription) {}, Queue{Leased: 4, Blocked: 1, KeyAtBudget: true}, KeyBudget | Keys, leaseRoom},
 		{"a paused key", func(*Subscription) {}, Queue{Leased: 4, Blocked: 1, KeyPaused: true}, KeyPaused | Keys, leaseRoom},
 		{"a budget", func(s *Subscription) { s.Budgeted = true }, unread, Budget, leaseRoom},
 		{"max running", func(s *Subscription) { s.LimitsRunning = true }, unread, MaxRunning, leaseRoom},

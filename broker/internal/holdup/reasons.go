@@ -33,6 +33,7 @@ const (
 	Suspects
 	SessionLeases
 	KeyPaused
+	KeyBudget
 	Keys
 
 	all Set = 1<<iota - 1
@@ -86,7 +87,7 @@ var reasons = [...]Reason{{
 	Remedy:   "new jobs wait until some of them are done",
 }, {
 	Set: KeyMemory, Cause: "key_memory", Name: "the memory for keys", demand: countBehindCursor,
-	Sentence: "the keys that wait for their rate fill the group's share of the broker's memory",
+	Sentence: "the keys with recent starts or bookings fill the group's share of the broker's memory",
 	Remedy:   "jobs with new keys wait until the periods of other keys end, or until the broker has more memory",
 }, {
 	Set: Unsettled, Cause: "unsettled", Name: "the limit on unsettled jobs",
@@ -123,6 +124,10 @@ var reasons = [...]Reason{{
 }, {
 	Set: KeyPaused, Cause: "key_paused", Name: "the pause of a key",
 	Sentence: "the order key is paused",
+	Remedy:   "see leasemq group keys " + group,
+}, {
+	Set: KeyBudget, Cause: "key_budget", Name: "the budget of a key",
+	Sentence: "the rest of the order key's budget does not cover another job",
 	Remedy:   "see leasemq group keys " + group,
 }, {
 	Set: Keys, Cause: "keys", Name: "key limits",

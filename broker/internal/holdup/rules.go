@@ -123,7 +123,8 @@ type Queue struct {
 	New            int // those of both that were never delivered
 	Unread         int // those of the new ones that the cursor has not reached
 
-	KeyPaused bool // the key of a single blocked job is paused
+	KeyPaused   bool // the key of a single blocked job is paused
+	KeyAtBudget bool // the budget of that key lets no job start
 }
 
 // Reasons returns why the ready and blocked jobs of a queue do not start. It is empty if there are none.
@@ -135,7 +136,8 @@ func (s *Subscription) Reasons(q Queue) Set {
 	if s.Assigned {
 		return why
 	}
-	why |= when(q.New > 0 && s.ShortOfMemory, Memory) | when(q.KeyPaused, KeyPaused) | when(q.Blocked > 0, Keys)
+	why |= when(q.New > 0 && s.ShortOfMemory, Memory) | when(q.KeyPaused, KeyPaused) | when(q.KeyAtBudget, KeyBudget) |
+		when(q.Blocked > 0, Keys)
 	if q.Ready == 0 {
 		return why
 	}

@@ -27,11 +27,17 @@ func (ad *admin) setKeyLimit(o *request.Request, r *protocol.SetKeyLimitRequest)
 	if r.Delete {
 		rec.Op = codec.OpDelete
 	}
-	switch {
+	switch own := ad.State.Leases.Keys.OwnLimitOf(g.ID, r.Key); {
+	case r.PeriodMs != 0 && o.Version < 2:
+		o.Refuse(protocol.Invalid, 0, "the period of a key's rate needs version 2 of the protocol")
+	case own.Budget.IsSet() && !r.Delete: // the request cannot name the budget, and its record would remove it
+		own.Running, own.Starts, own.PeriodMs, own.PauseEndMs = r.Running, r.PerSecond, r.PeriodMs, 0
+		if r.Running == 0 {
+			own.PauseEndMs = protocol.PauseForever
+		}
+		o.Refused(ad.writeKeyLimit(&g, r.Key, new(own.Record(g.ID))))
 	case r.PeriodMs == 0:
 		o.Refused(ad.writeKeyLimit(&g, r.Key, &rec))
-	case o.Version < 2:
-		o.Refuse(protocol.Invalid, 0, "the period of a key's rate needs version 2 of the protocol")
 	default:
 		o.Refused(ad.writeKeyLimit(&g, r.Key, &codec.KeyRate{PeriodMs: r.PeriodMs, KeyLimit: rec}))
 	}

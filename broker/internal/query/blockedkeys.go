@@ -22,6 +22,8 @@ type blockedPage struct {
 	reader *pageReader
 	keys   []keytable.BlockedKey
 	answer protocol.ListBlockedKeysAnswer
+
+	knowsBudgets bool // the client knows the cause BlockedByBudget
 }
 
 // listBlockedKeys answers with a page of the keys that have blocked jobs, and with the job that blocks each.
@@ -31,6 +33,7 @@ func (qs *Queries) listBlockedKeys(o *request.Request, r *protocol.ListBlockedKe
 		return
 	}
 	p := &blockedPage{qs: qs, r: r, group: g.ID, reader: qs.pageReader(o, &protocol.ListDeadRequest{})}
+	p.knowsBudgets = o.Version >= 3
 	o.Lookup(&qs.FindWorkers, func() (protocol.Body, error) {
 		p.collect()
 		blocking := p.findBlockingJobs()
@@ -110,6 +113,9 @@ func (p *blockedPage) findBlockingJobs() map[uint64]lease.BlockingJob {
 // addRow reads the name of a key and the job that blocks it from the log. It takes the lock.
 func (p *blockedPage) addRow(key keytable.BlockedKey, blocking lease.BlockingJob) {
 	row := protocol.BlockedKey{Blocked: key.Blocked, Leased: key.Leased, Cause: cmp.Or(blocking.Cause, key.Cause)}
+	if row.Cause == protocol.BlockedByBudget && !p.knowsBudgets {
+		row.Cause = protocol.BlockedByRate
+	}
 	if row.Cause == protocol.BlockedByReady {
 		blocking.KeyJob = key.Next
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/internal/state/assign"
+	"github.com/leasemq/leasemq/internal/state/bookings"
 )
 
 // backlogHoldSlice is about how many cursors monitoring reads in one hold of the lock, which takes half a millisecond.
@@ -21,6 +22,12 @@ type GroupFigures struct {
 
 	MaxRate, RatePerMs uint32 // the group's rate; MaxRate is 0 if it has none
 	MaxRunning         uint32 // the limit on the leases of the whole group, or 0
+	Burst, KeyBurst    uint32
+
+	Budget, BudgetPerMs       uint32 // Budget is 0 if the group has none
+	KeyBudget, KeyBudgetPerMs uint32 // the same for the budget that the group gives to each key
+	Booked                    uint64 // the units that count against Budget now
+	WaitingBookings           int    // those that wait for Budget
 
 	Ready      uint64 // can be popped now; a tag filter may skip some
 	Leased     uint64
@@ -172,7 +179,11 @@ func (qs *Queries) groupPage(groups []string, from uint32, page *groupPage) (res
 			f, oldest := qs.subscriptionBacklog(slot, &keysLeft)
 			f.Group, f.Sessions, f.Paused = groups[0], uint64(g.Live), qs.PauseLeft(&g.Rules.GroupRules) > 0
 			f.Assigned, f.MaxRate, f.RatePerMs = g.Rules.Assigned, g.Rules.MaxRate, g.Rules.RatePerMs
-			f.MaxRunning = g.Rules.MaxRunning
+			f.MaxRunning, f.Burst, f.KeyBurst = g.Rules.MaxRunning, max(g.Rules.Burst, 1), max(g.Rules.KeyBurst, 1)
+			f.Budget, f.BudgetPerMs = g.Rules.Budget, g.Rules.BudgetPerMs
+			f.KeyBudget, f.KeyBudgetPerMs = g.Rules.KeyBudget, g.Rules.KeyBudgetPerMs
+			usage := leases.Keys.Bookings.UsageOf(bookings.ID{Group: g.ID}, qs.Lease.Now())
+			f.Booked, f.WaitingBookings = usage.Units, usage.Waiting
 			page.rows, page.oldest = append(page.rows, f), append(page.oldest, oldest)
 			left -= 1 + leases.Queues(slot) + (keysPerReport-keysLeft)/keysPerCursor
 		}

@@ -60,6 +60,11 @@ func (t *Table) BudgetRoomOfKey(group uint32, hash uint64, nowMs int64) uint32 {
 	return t.Bookings.Starts(bookings.ID{Group: group, Key: hash}, nowMs)
 }
 
+// IsAtBudget reports whether the budget of a key lets no message start now.
+func (t *Table) IsAtBudget(group uint32, hash uint64) bool {
+	return t.BudgetRoomOfKey(group, hash, t.owner.NowMs()) == 0
+}
+
 // countBudgeted must be called with -1 before the budgets of a group change, and with 1 afterwards.
 func (t *Table) countBudgeted(group uint32, delta int) {
 	if t.HasBudgets(group) {

@@ -121,6 +121,8 @@ func (t *Table) describeBlocked(k uint32) BlockedKey {
 		key.Cause = protocol.BlockedByReady
 	case t.LimitOf(row.group, row.hash).Running == 0:
 		key.Cause = protocol.BlockedByPause
+	case room > 0 && t.IsAtBudget(row.group, row.hash):
+		key.Cause = protocol.BlockedByBudget
 	case room > 0:
 		key.Cause = protocol.BlockedByRate
 	case leasedOrRevoked > key.Leased:

@@ -30,6 +30,7 @@ var blockStates = map[protocol.BlockCause]string{
 	protocol.BlockedByLeased: "leased", protocol.BlockedByRetrying: "retrying", protocol.BlockedBySuspended: "suspended",
 	protocol.BlockedByDead: "dead", protocol.BlockedByReady: "ready",
 	protocol.BlockedByPause: "paused", protocol.BlockedByRate: "rate", protocol.BlockedByRevoked: "revoked",
+	protocol.BlockedByBudget: "budget",
 }
 
 func keyRowOf(k protocol.BlockedKey) keyRow {

@@ -65,6 +65,9 @@ func TestRefusedFormsChangeNothing(t *testing.T) {
 
 func TestARateInTheFormSetsItsPeriod(t *testing.T) {
 	w := startWork(t)
+	for budget, status := range map[string]int{"90000": http.StatusBadRequest, "0": http.StatusBadRequest, "90000/m": http.StatusOK} {
+		w.Act("create-group", url.Values{"name": {"budgeted"}, "budget": {budget}}, status, new(any))
+	}
 	w.Act("create-group", url.Values{"name": {"g"}, "max-key-rate": {"20/m"}, "max-rate": {"900/h"}}, http.StatusOK, new(any))
 	g, err := w.Client.ShowGroup(t.Context(), "g")
 	if err != nil {

@@ -89,7 +89,11 @@ func group(ctx context.Context, broker *client.Client, q url.Values) (any, error
 		x := &protocol.Rules[i]
 		if value := x.Get(&rules); x.Flag != "" && x.Flag != "pause" {
 			isDefault := x.Named && value == x.Unlimited || !x.Named && value == x.Default
-			settings = append(settings, settingRow{x.Name, x.Shown(value, sources[x.Number]), x.Meaning, x.Flag, isDefault, sources.Text(x)})
+			text := x.Shown(value, sources[x.Number])
+			if x.IsBudget() && value != 0 {
+				text = protocol.TextOfBudget(uint32(value), uint32(x.Period().Get(&rules)))
+			}
+			settings = append(settings, settingRow{x.Name, text, x.Meaning, x.Flag, isDefault, sources.Text(x)})
 		}
 	}
 	row, err := rowOfGroup(ctx, broker, name, backlog, members)

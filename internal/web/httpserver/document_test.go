@@ -53,7 +53,9 @@ func (*telling) Members() []protocol.Member {
 }
 
 func (*telling) EachGroup(_ []string, visit func(*broker.GroupFigures) bool) {
-	visit(&broker.GroupFigures{Group: "g", Topic: "t"})
+	for _, topic := range []string{"t", "u"} { // a limit of the group must have one series
+		visit(&broker.GroupFigures{Group: "g", Topic: topic, Budget: 1, KeyBudget: 1, Burst: 2, KeyBurst: 2})
+	}
 }
 
 func (*telling) MeasureGroups(_ []string, visit func(*broker.GroupMeasures) bool) {

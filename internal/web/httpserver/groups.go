@@ -64,7 +64,35 @@ var groupMetrics = []groupMetric{
 		func(f *broker.GroupFigures) float64 { return oneIf(f.Paused) }},
 }
 
-// rowsCollector exports groupMetrics for rows that were already fetched from the broker.
+// limitMetric is a metric with one series for each group that has the limit, so that other groups cost nothing.
+type limitMetric struct {
+	name, help string
+	value      func(*broker.GroupFigures) (value float64, isSet bool)
+}
+
+var limitMetrics = []limitMetric{
+	{"leasemq_group_budget_units", "The units that the group may book per period. Absent without a budget.",
+		func(f *broker.GroupFigures) (float64, bool) { return float64(f.Budget), f.Budget != 0 }},
+	{"leasemq_group_budget_period_seconds", "The period of the group's budget.",
+		func(f *broker.GroupFigures) (float64, bool) { return float64(f.BudgetPerMs) / 1000, f.Budget != 0 }},
+	{"leasemq_group_budget_booked_units",
+		"The units that count against the group's budget now. Upward corrections can make them exceed it.",
+		func(f *broker.GroupFigures) (float64, bool) { return float64(f.Booked), f.Budget != 0 }},
+	{"leasemq_group_budget_bookings_waiting", "Bookings that wait for the group's budget, but not for that of a key.",
+		func(f *broker.GroupFigures) (float64, bool) { return float64(f.WaitingBookings), f.Budget != 0 }},
+	{"leasemq_group_key_budget_units", "The group's rule key-budget. Absent without that rule.",
+		func(f *broker.GroupFigures) (float64, bool) { return float64(f.KeyBudget), f.KeyBudget != 0 }},
+	{"leasemq_group_key_budget_period_seconds", "The period of the group's rule key-budget.",
+		func(f *broker.GroupFigures) (float64, bool) {
+			return float64(f.KeyBudgetPerMs) / 1000, f.KeyBudget != 0
+		}},
+	{"leasemq_group_burst", "The jobs that the group's rate lets start at once. Absent if that is 1.",
+		func(f *broker.GroupFigures) (float64, bool) { return float64(f.Burst), f.Burst > 1 }},
+	{"leasemq_group_key_burst", "The jobs that the rate of a key lets start at once. Absent if that is 1.",
+		func(f *broker.GroupFigures) (float64, bool) { return float64(f.KeyBurst), f.KeyBurst > 1 }},
+}
+
+// rowsCollector exports groupMetrics and limitMetrics for rows that were already fetched from the broker.
 type rowsCollector []broker.GroupFigures
 
 func (c rowsCollector) Describe(chan<- *prometheus.Desc) {}
@@ -78,6 +106,14 @@ func (c rowsCollector) Collect(ch chan<- prometheus.Metric) {
 		d := desc(m.name, m.help, "group", "topic")
 		for i := range c {
 			ch <- prometheus.MustNewConstMetric(d, kind, m.value(&c[i]), c[i].Group, c[i].Topic)
+		}
+	}
+	for _, m := range limitMetrics {
+		d := desc(m.name, m.help, "group")
+		for i := range c { // the rows of a group are adjacent
+			if value, isSet := m.value(&c[i]); isSet && (i == 0 || c[i].Group != c[i-1].Group) {
+				ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, c[i].Group)
+			}
 		}
 	}
 }

@@ -87,6 +87,7 @@ func (ws *Waits) queueFactsOfJob(w *wait, d *draft, sub *lease.Sub, limits *hold
 	q := holdup.Queue{Leased: all.Leased, Unsettled: all.Unsettled}
 	if d.State == protocol.JobBlocked {
 		q.Blocked, q.KeyPaused = 1, ws.State.Leases.KeyPauseEndMs(sub.Slot, w.found.Queue, w.found.Offset) != 0
+		q.KeyAtBudget = ws.State.Leases.IsKeyAtBudget(sub.Slot, w.found.Queue, w.found.Offset)
 		return q
 	}
 	q.Ready = 1

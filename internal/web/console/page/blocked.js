@@ -7,6 +7,7 @@ import { count, due, el, messageLink, note, number, plural, table, taskLink } fr
 const causes = {
   paused: "The key is paused.",
   rate: "The key has reached its rate limit.",
+  budget: "The rest of the key's budget does not cover another job.",
   revoked: "A lease of the key was revoked, and its handler may still be running.",
 };
 

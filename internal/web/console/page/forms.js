@@ -43,7 +43,7 @@ export function createTopicButton() {
   }));
 }
 
-const commonRules = ["from", "invisible", "max-failures", "max-running", "max-rate", "rate-per", "ordered", "fair"];
+const commonRules = ["from", "invisible", "max-failures", "max-running", "max-rate", "rate-per", "budget", "ordered", "fair"];
 
 export function createGroupButton(topic) {
   if (!may("manage group")) return "";
