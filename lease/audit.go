@@ -266,8 +266,8 @@ func (t *Table) auditHolders(held map[uint32]uint32) error {
 
 // countGarbage returns the number of entries in dropped cursors, and how many of them are finished.
 func (t *Table) countGarbage() (total, done int) {
-	for _, cursors := range t.garbage.subs {
-		for _, ci := range cursors {
+	for _, g := range t.garbage.subs {
+		for _, ci := range g.cursors {
 			t.index.Walk(&t.cursors.At(ci).entries, func(_ uint64, i uint32) bool {
 				total++
 				if t.entries.At(i).state == finished {

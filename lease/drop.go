@@ -1,6 +1,10 @@
 package lease
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/leasemq/leasemq/internal/state/outcomes"
+)
 
 // A dropped subscription disappears at once from records, answers, metrics and snapshots. It may have millions of
 // entries, so their memory is freed in small steps afterwards: by Advance, and by each grant or ack record. Until then,
@@ -8,10 +12,15 @@ import "slices"
 
 // garbage tracks the cursors that were dropped or replaced by a reset, and whose memory has not been freed yet.
 type garbage struct {
-	subs       [][]uint32 // the cursors of each drop or reset; no list is empty
+	subs       []droppedSub
 	cursors    int
 	unfinished int    // unfinished entries in those cursors
 	drops      uint32 // number of drops and resets so far
+}
+
+type droppedSub struct {
+	tombstones outcomes.Dropped
+	cursors    []uint32 // never empty
 }
 
 // sessionLeases lists the leases of one session. Leases of dropped cursors stay on the list until leasesOf or
@@ -40,8 +49,9 @@ func (t *Table) dropSub(slot uint32) {
 			t.Keys.DropCursor(c.keys)
 		}
 	}
+	tombstones := t.Endings.DropSub(slot)
 	if len(t.queues[slot]) > 0 {
-		t.garbage.subs = append(t.garbage.subs, t.queues[slot])
+		t.garbage.subs = append(t.garbage.subs, droppedSub{tombstones, t.queues[slot]})
 	}
 	t.garbage.cursors += len(t.queues[slot])
 	t.garbage.unfinished += int(s.leased+s.requeued) + int(s.dead.count)
@@ -52,7 +62,6 @@ func (t *Table) dropSub(slot uint32) {
 	t.garbage.drops++
 	t.queues[slot] = nil
 	t.Aside.take(slot)
-	t.Endings.DropSub(slot)
 	t.Results.DropSub(slot)
 	t.Subs.remove(slot, s.id, s.group, s.topic)
 	t.subs.Free(slot)
@@ -74,12 +83,12 @@ func (t *Table) Renew(topic uint32, ends []uint64) {
 // freeGarbage frees about limit messages of dropped cursors, and reports whether more remain.
 func (t *Table) freeGarbage(limit int) (more bool) {
 	for limit > 0 && len(t.garbage.subs) > 0 {
-		if limit = t.Endings.FreeDropped(limit); limit == 0 {
+		last := len(t.garbage.subs) - 1
+		g := &t.garbage.subs[last]
+		if limit = t.Endings.FreeDropped(&g.tombstones, limit); limit == 0 {
 			break
 		}
-		last := len(t.garbage.subs) - 1
-		cursors := t.garbage.subs[last]
-		ci := cursors[len(cursors)-1]
+		ci := g.cursors[len(g.cursors)-1]
 		c := t.cursors.Mut(ci)
 		switch {
 		case !c.entries.IsEmpty():
@@ -97,8 +106,8 @@ func (t *Table) freeGarbage(limit int) (more bool) {
 		default:
 			t.cursors.Free(ci)
 			t.garbage.cursors--
-			if t.garbage.subs[last] = cursors[:len(cursors)-1]; len(cursors) == 1 {
-				t.garbage.subs[last] = nil
+			if g.cursors = g.cursors[:len(g.cursors)-1]; len(g.cursors) == 0 {
+				t.garbage.subs[last] = droppedSub{}
 				t.garbage.subs = t.garbage.subs[:last]
 			}
 		}

@@ -62,7 +62,7 @@ func (l *lockstep) entry(sub uint32, in state) (queue uint16, offset, token uint
 			}
 			return skip >= 0
 		})
-		if in == finished && !l.one(3) {
+		if in == finished && !l.one(3) && skip >= 0 {
 			for m := range l.live.Endings.Of(slot) {
 				queue, offset, token = l.live.cursors.At(m.Cursor()).queue, m.Offset, m.Token
 				if skip--; skip < 0 {

@@ -122,8 +122,8 @@ func (t *Table) restartQueues(slot uint32, queues []codec.NewStart, dropDead boo
 	if len(old) == 0 {
 		return
 	}
-	t.Endings.DropCursors(slot, func(ci uint32) bool { return t.cursors.At(ci).sub == 0 })
-	t.garbage.subs = append(t.garbage.subs, old)
+	tombstones := t.Endings.DropCursors(slot, func(ci uint32) bool { return t.cursors.At(ci).sub == 0 })
+	t.garbage.subs = append(t.garbage.subs, droppedSub{tombstones, old})
 	t.garbage.cursors += len(old)
 	t.garbage.drops++
 }

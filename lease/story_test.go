@@ -214,7 +214,7 @@ func auditAll(t *Table) error {
 	}
 	all := slices.Clone(t.queues)
 	for _, g := range t.garbage.subs {
-		all = append(all, g)
+		all = append(all, g.cursors)
 	}
 	nodes := 0
 	for _, cursors := range all {

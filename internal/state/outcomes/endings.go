@@ -85,7 +85,7 @@ type Endings struct {
 	subs        []endingsOfSub // by slot
 	live        int            // excludes the tombstones of dropped cursors
 	bySize      sizeHeap
-	dropped     []uint32 // the first rows of the lists of dropped cursors, which are freed in steps
+	numDropped  int // tombstones of dropped cursors, which are freed in steps
 	onForgotten func(cursor uint32, offset uint64)
 }
 
@@ -113,11 +113,14 @@ func (s *Endings) AddSub(slot, id uint32) {
 	s.bySize.register(slot, id)
 }
 
+// Dropped lists tombstones that only take memory. The indexes of their cursors may be reused when it is empty.
+type Dropped struct{ first uint32 }
+
 // DropSub removes the tombstones of a subscription. FreeDropped frees their memory.
-func (s *Endings) DropSub(slot uint32) { s.replaceList(slot, list{}, s.subs[slot].list) }
+func (s *Endings) DropSub(slot uint32) Dropped { return s.replaceList(slot, list{}, s.subs[slot].list) }
 
 // DropCursors removes the tombstones of some of a subscription's cursors. FreeDropped frees their memory.
-func (s *Endings) DropCursors(slot uint32, isDropped func(cursor uint32) bool) {
+func (s *Endings) DropCursors(slot uint32, isDropped func(cursor uint32) bool) Dropped {
 	var kept, gone list
 	for i := s.subs[slot].head; i != 0; {
 		m := s.tombstones.Rows.Mut(i)
@@ -130,27 +133,23 @@ func (s *Endings) DropCursors(slot uint32, isDropped func(cursor uint32) bool) {
 		}
 		i = next
 	}
-	s.replaceList(slot, kept, gone)
+	return s.replaceList(slot, kept, gone)
 }
 
-func (s *Endings) replaceList(slot uint32, kept, gone list) {
-	if gone.head != 0 {
-		s.dropped = append(s.dropped, gone.head)
-	}
+func (s *Endings) replaceList(slot uint32, kept, gone list) Dropped {
 	s.subs[slot].list = kept
 	s.live -= int(gone.count)
+	s.numDropped += int(gone.count)
 	s.bySize.resize(slot, kept.count)
+	return Dropped{gone.head}
 }
 
-// FreeDropped frees up to limit tombstones of dropped cursors, and returns the unused part of limit. The index of such
-// a cursor may be reused only after a result above 0.
-func (s *Endings) FreeDropped(limit int) (left int) {
-	for ; limit > 0 && len(s.dropped) > 0; limit-- {
-		last := len(s.dropped) - 1
-		i := s.dropped[last]
-		if s.dropped[last] = s.tombstones.Rows.At(i).next; s.dropped[last] == 0 {
-			s.dropped = s.dropped[:last]
-		}
+// FreeDropped frees up to limit tombstones of d, and returns the unused part of limit. If that is above 0, d is empty.
+func (s *Endings) FreeDropped(d *Dropped, limit int) (left int) {
+	for ; limit > 0 && d.first != 0; limit-- {
+		i := d.first
+		d.first = s.tombstones.Rows.At(i).next
+		s.numDropped--
 		s.free(i)
 	}
 	return limit
@@ -310,12 +309,7 @@ func (s *Endings) Audit(
 			return fmt.Errorf("subscription %d has more tombstones than the top of the heap", id)
 		}
 	}
-	kept := listed
-	for _, head := range s.dropped {
-		for range walk(rows, head) {
-			kept++
-		}
-	}
+	kept := listed + s.numDropped
 	if listed != s.live || kept != rows.Len() || s.live > s.Max {
 		return fmt.Errorf("tombstone counters differ (found/stored): live %d/%d, allocated %d/%d",
 			listed, s.live, kept, rows.Len())

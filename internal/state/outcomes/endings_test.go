@@ -85,11 +85,12 @@ func TestTheTombstonesOfDroppedCursorsAreFreedInSteps(t *testing.T) {
 	}
 	finish(s, busy, otherCursor, 7)
 	view := s.Freeze()
-	s.DropCursors(busy, func(cursor uint32) bool { return cursor == busyCursor })
+	many := s.DropCursors(busy, func(cursor uint32) bool { return cursor == busyCursor })
 	wantTombstones(t, s, busy, 7)
-	s.DropSub(busy)
-	if first, second := s.FreeDropped(1000), s.FreeDropped(1000); first != 0 || second != 999 {
-		t.Errorf("two steps leave %d and %d of their limit, want 0 and 999", first, second)
+	one := s.DropSub(busy)
+	s.FreeDropped(&one, 1)
+	if first, second := s.FreeDropped(&many, 600), s.FreeDropped(&many, 600); first != 0 || second != 200 {
+		t.Errorf("two steps leave %d and %d of their limit, want 0 and 200", first, second)
 	}
 	if tombstones, attempts := s.NumRows(); tombstones+attempts != 0 || s.tombstones.Chains() != 1 {
 		t.Errorf("%d tombstones, %d attempts and %d chains remain", tombstones, attempts, s.tombstones.Chains())
