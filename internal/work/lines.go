@@ -159,8 +159,9 @@ type report struct {
 	Steps          stepTags         `json:"steps"`
 	StepRecovery   anyText          `json:"step_recovery"`
 
-	longResult, longData bool      // the value was skipped, because it made the line too long
-	step                 *stepLine // the other fields of a step line
+	longResult, longData bool         // the value was skipped, because it made the line too long
+	step                 *stepLine    // the other fields of a step line
+	booking              *bookingLine // those of a book, withdraw or correct line
 }
 
 // data returns the bytes of a checkpoint, output or step line.

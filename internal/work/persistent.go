@@ -41,7 +41,7 @@ type child struct {
 	jobs    map[uint64]*job // those without an outcome
 	lastJob uint64
 	outbox  outbox
-	replies int  // checkpoints and step requests since the outbox was last emptied
+	replies int  // checkpoints, bookings and step requests since the outbox was last emptied
 	worked  bool // the process has reported an outcome
 
 	consumers  []*client.Consumer
@@ -56,10 +56,11 @@ type child struct {
 
 // job is a message that a child works on.
 type job struct {
-	lease   *lease
-	offset  int64        // of its line in the stream to the process; it is final when the child is gone
-	reports chan *report // checkpoints, and then the outcome
-	stack   *report      // the last stack line; it is final when the child is gone
+	lease    *lease
+	offset   int64        // of its line in the stream to the process; it is final when the child is gone
+	reports  chan *report // checkpoints, and then the outcome
+	stack    *report      // the last stack line; it is final when the child is gone
+	bookings jobBookings
 	// batchContinues says that the job was cancelled, but shares a call with jobs that were not.
 	batchContinues atomic.Bool
 
@@ -119,7 +120,7 @@ var lacksDescriptorsPattern = regexp.MustCompile(`EBADF|EINVAL|ERR_INVALID_FD_TY
 const launcherHint = "launchers such as npm do not pass descriptors 3 and 4 on, so a program behind one must connect " +
 	"to the socket in " + socketEnv
 
-// send queues a controlLine or a stepReply.
+// send queues a controlLine, a stepReply or a bookedLine.
 func (c *child) send(l any) {
 	line := encodeLine(l)
 	c.mu.Lock()
@@ -173,7 +174,8 @@ func (c *child) dispatch(line *report) error {
 		return nil
 	}
 	ends, _ := line.outcome()
-	if !ends && line.Type != "progress" && line.Type != "checkpoint" && line.Type != "output" && line.Type != "stack" && line.step == nil {
+	isKnown := ends || line.step != nil || line.booking != nil
+	if !isKnown && line.Type != "progress" && line.Type != "checkpoint" && line.Type != "output" && line.Type != "stack" {
 		return fmt.Errorf("the type %.20q is unknown", line.Type)
 	}
 	c.mu.Lock()
@@ -182,7 +184,7 @@ func (c *child) dispatch(line *report) error {
 		delete(c.jobs, line.Job)
 		c.worked = true
 	}
-	if line.Type == "checkpoint" || line.step != nil && line.step.Request != 0 {
+	if line.Type == "checkpoint" || line.Type == "book" || line.step != nil && line.step.Request != 0 {
 		c.replies++
 	}
 	replies := c.replies
@@ -198,6 +200,8 @@ func (c *child) dispatch(line *report) error {
 		c.send(&controlLine{Type: "saved", Job: line.Job, Error: "the job already has an outcome"})
 	case line.step != nil:
 		return c.serveStep(j, line.step)
+	case line.booking != nil:
+		return c.serveBooking(j, line)
 	case j == nil: // a thread may report progress or output a moment too late
 	case line.Type == "progress" && line.BatchContinues:
 		j.batchContinues.Store(true)
@@ -294,11 +298,13 @@ func (c *child) handle(ctx context.Context, l *lease) error {
 		c.stderr.reset() // otherwise a silent crash would be explained with the error of an earlier job
 	}
 	j := &job{lease: l, offset: notWritten, reports: make(chan *report, 4)}
+	j.bookings = jobBookings{ctx: ctx, delivery: d, isTold: make(chan struct{})}
 	c.jobs[number] = j
 	c.outbox.addJob(line, large, &j.offset)
 	c.wakeWriter()
 	c.mu.Unlock()
 
+	defer j.bookings.finish()
 	finished := make(chan struct{})
 	defer close(finished)
 	defer context.AfterFunc(ctx, func() { c.stopJob(number, j, context.Cause(ctx), finished) })()

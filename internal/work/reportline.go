@@ -34,6 +34,9 @@ func readReports(input io.Reader, handle func(*report) error) error {
 			if err = json.Unmarshal(line, r); err == nil && r.Type == "step" {
 				r.step = &stepLine{report: r}
 				err = json.Unmarshal(line, r.step)
+			} else if err == nil && isBookingType(r.Type) {
+				r.booking = new(bookingLine)
+				err = json.Unmarshal(line, r.booking)
 			}
 			if err == nil {
 				err = handle(r)

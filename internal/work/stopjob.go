@@ -20,6 +20,7 @@ func (c *child) stopJob(number uint64, j *job, cause error, finished <-chan stru
 	j.timedOutBehindOverdue = c.numOverdue > 0 && errors.Is(cause, errTimeout)
 	c.mu.Unlock()
 	c.send(cancelLine(number, cause))
+	j.bookings.noteTold()
 	stopProcess := func(why string, stop func()) {
 		if c.mustStop(number) {
 			c.runner.Logger.Warn(why, "message", j.lease.ID, "pid", c.pid(), "cause", cause)
