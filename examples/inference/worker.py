@@ -21,7 +21,7 @@ def load_model() -> tuple[Any, Any]:
     return AutoTokenizer.from_pretrained(MODEL), AutoModelForCausalLM.from_pretrained(MODEL, dtype="float32")
 
 
-@app.handler("prompts", group="inference", result=True, max_failures=3)
+@app.handler("prompts", group="inference", result=True, max_failures=3, budget="5000/m")
 def answer(job: leasemq.Job) -> dict[str, object]:
     from transformers import TextStreamer
 
@@ -40,6 +40,10 @@ def answer(job: leasemq.Job) -> dict[str, object]:
     chat = [{"role": "user", "content": prompt}]
     inputs = tokenizer.apply_chat_template(chat, add_generation_prompt=True, return_dict=True, return_tensors="pt")
     streamer = Streamer(tokenizer, skip_prompt=True, skip_special_tokens=True)
-    model.generate(**inputs, streamer=streamer, max_new_tokens=MAX_TOKENS, do_sample=False, repetition_penalty=1.1)
+    booking = job.book(len(inputs["input_ids"][0]) + MAX_TOKENS)  # waits until the budget covers the longest answer
+    (tokens,) = model.generate(
+        **inputs, streamer=streamer, max_new_tokens=MAX_TOKENS, do_sample=False, repetition_penalty=1.1
+    )
+    booking.correct(len(tokens))  # they include the prompt
     # Output is not durable, so the result has the whole text too.
     return {"text": "".join(pieces), "attempt": job.attempt}

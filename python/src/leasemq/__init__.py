@@ -8,9 +8,11 @@ from . import step
 from ._admin.calls import Admin
 from ._admin.results import Backlog, DeadJob
 from ._app import App, TaskSet
+from ._booking import Booking
 from ._errors import (
     BatchError,
     BinaryNotFound,
+    BookingTooLarge,
     Cancelled,
     CheckpointError,
     Duplicate,
@@ -44,6 +46,8 @@ __all__ = [
     "Backlog",
     "BatchError",
     "BinaryNotFound",
+    "Booking",
+    "BookingTooLarge",
     "Cancelled",
     "CheckpointError",
     "Chunk",

@@ -102,6 +102,10 @@ class CheckpointError(Error):
     """A checkpoint was not saved, usually because the job has lost its lease."""
 
 
+class BookingTooLarge(Error):
+    """A booking exceeds a whole budget of the job's group or order key."""
+
+
 class BinaryNotFound(Error):
     """The leasemq binary, which workers, Admin and test brokers need, is not installed."""
 
@@ -146,7 +150,14 @@ class Duplicate(Exception):
 
 
 class Cancelled(BaseException):
-    """Job.progress, Job.emit and Job.checkpoint raise this when the job has to stop. The argument is the cause.
+    """The methods of a Job raise this when the job has to stop. The argument is the cause.
 
     Like asyncio.CancelledError, it is not caught by ``except Exception``.
+    """
+
+
+class BookingPostponed(BaseException):
+    """Job.book raises this to end an attempt that cannot wait for its budget any longer. It stands for a Postpone.
+
+    It is not an Exception, because code that retries or reports the errors of a provider's call must not catch it.
     """

@@ -11,9 +11,10 @@ from dataclasses import KW_ONLY, dataclass, field
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, NoReturn, overload
 
-from ._errors import Cancelled
+from ._booking import Booking, check_units
+from ._errors import Cancelled, Error
 from ._message import to_bytes
-from ._steps import Steps
+from ._steps import Exchange, Steps, acomplete, complete
 
 MAX_CHECKPOINT_BYTES = 1024
 
@@ -30,6 +31,11 @@ class Link:
     steps: Steps | None = None
     """None unless the task or handler has declared steps."""
 
+    @property
+    def is_async(self) -> bool:
+        """Whether the handler is an ``async def``."""
+        return False
+
     def progress(self, note: str) -> None:
         pass
 
@@ -40,6 +46,10 @@ class Link:
         saved: Future[None] = Future()
         saved.set_result(None)
         return saved
+
+    def book(self, units: int) -> Exchange[Booking]:
+        yield None
+        return Booking(units, lambda used: None)
 
 
 class CopiedLink(Link):
@@ -56,6 +66,9 @@ class CopiedLink(Link):
 
     def checkpoint(self, data: bytes) -> Future[None]:
         self._refuse()
+
+    def book(self, units: int) -> Exchange[Booking]:
+        raise RuntimeError("a copy of a job cannot book; do that in the handler")
 
 
 @dataclass(eq=False, slots=True)
@@ -164,6 +177,35 @@ class Job:
         if not _in_event_loop():
             saving.finish()
         return saving
+
+    def book(self, units: int) -> Booking:
+        """Books units, such as tokens, against the budgets of the job's group and order key, and waits for them.
+
+        Call it with an estimate before a call to a provider, and pass the real number to Booking.correct afterwards.
+        With steps, call it inside the step that makes that call. An ``async def`` handler uses abook.
+
+        The wait counts as progress, and uses no try: after half of the time that is left until a timeout, or at a
+        graceful shutdown, the attempt ends as a postponement, which ``except Exception`` does not catch. That does not
+        apply once the handler or the step has been granted a booking.
+
+        Raises BookingTooLarge if the units exceed a whole budget, and Cancelled if the job has to stop.
+        """
+        if self._link.is_async and _in_event_loop():
+            raise Error("job.book would block the event loop: use await job.abook(...)")
+        return complete(self._book(units))
+
+    async def abook(self, units: int) -> Booking:
+        """Like book, for an ``async def`` handler. Cancelling the caller's asyncio task ends the wait."""
+        return await acomplete(self._book(units))
+
+    def _book(self, units: int) -> Exchange[Booking]:
+        units = check_units("units", units)
+        self._raise_if_cancelled()
+        try:
+            return (yield from self._link.book(units))
+        except Cancelled:
+            self._link.noticed = True
+            raise
 
     def _raise_if_cancelled(self) -> None:
         if self._link.cause and self.cancelled:

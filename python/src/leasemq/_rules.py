@@ -13,11 +13,13 @@ DURATIONS = frozenset(
     {
         "back-off-max",
         "back-off-min",
+        "budget-per",
         "dead-for",
         "heartbeat",
         "hold",
         "invisible",
         "keep-results",
+        "key-budget-per",
         "key-rate-per",
         "max-invisible",
         "max-total",

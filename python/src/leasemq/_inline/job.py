@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import itertools
 import json
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
@@ -51,6 +52,9 @@ class InlineJob:
         self._checkpoint = self._result = b""
         self._result_kind = 0
         self.output = InlineOutput()
+        self.bookings: dict[int, tuple[int, int]] = {}
+        """The units that were booked and used, by request."""
+        self._booking_requests = itertools.count(1)
 
     @property
     def has_ended(self) -> bool:
@@ -203,6 +207,27 @@ class InlineJob:
             saved.set_exception(CheckpointError("the job is no longer leased"))
         return saved
 
+    def request_booking(self, line: Line, on_reply: Callable[[Line], None] | None) -> None:
+        if line["type"] == "correct":
+            self.bookings[line["request"]] = self.bookings[line["request"]][0], line["units"]
+        elif on_reply:
+            line["request"] = next(self._booking_requests)
+            if not (refusal := self._refuse_booking(line["units"])):
+                self.bookings[line["request"]] = line["units"], line["units"]
+            on_reply(refusal)
+
+    def _refuse_booking(self, units: int) -> Line:
+        """Returns the reply to a book line, which is empty if a broker would grant it sooner or later."""
+        assert self.subscription
+        if self.state != "leased":
+            return {"cause": "cancelled"}
+        for rule, owner in [("key-budget", "order key")] * bool(self.message.order_key) + [("budget", "group")]:
+            budget = self.subscription.rules.get(rule, "-1")
+            if 0 < int(budget.partition("/")[0]) < units:
+                text = f"a booking of {units} units exceeds the whole budget of the job's {owner}, which is {budget}"
+                return {"cause": "too_large", "error": text}
+        return {}
+
     def write_bytes(self, data: bytes) -> None:
         self.write(json.loads(data))
 
@@ -252,7 +277,7 @@ class InlineJob:
         """Whether the rules that the worker states let a child in the job's topic inherit the job's order key."""
         assert self.subscription
         stated = {name for name, value in self.subscription.rules.items() if value not in ("false", "0", "-1")}
-        return "ordered" not in stated and not stated.isdisjoint(("fair", "max-per-key", "max-key-rate"))
+        return "ordered" not in stated and not stated.isdisjoint(("fair", "max-per-key", "max-key-rate", "key-budget"))
 
     def _max_failures(self) -> int:
         """Returns the limit of a group that the worker has created. It is negative if there is none."""

@@ -46,8 +46,8 @@ def inline(*senders: Sender, eager: bool = False, raise_errors: bool = True, res
 
     Jobs run in the test's own thread or event loop, when the test drains the queue or waits for a job. Mocks and a test
     database therefore apply. Encoding, hooks, retries, results, output and checkpoints work as on a broker, but
-    back-offs and timed pauses take no time. Order, priorities, rates, leases, start deadlines and schedules are not
-    imitated, and the other calls of Admin raise Error.
+    back-offs, bookings and timed pauses take no time. Order, priorities, rates, leases, start deadlines and schedules
+    are not imitated, and the other calls of Admin raise Error.
 
     With ``eager``, each send outside a job also drains the queue.
 
@@ -124,6 +124,15 @@ class InlineQueue:
     def pauses(self) -> list[tuple[str, str, float]]:
         """The group, the order key or "", and the seconds of each timed pause so far. A pause delays no job."""
         return list(self._store.pauses)
+
+    @property
+    def bookings(self) -> dict[str, list[tuple[int, int]]]:
+        """The bookings of each job that has any, by its id, as pairs of the units that were booked and used."""
+        found: dict[str, list[tuple[int, int]]] = {}
+        for jobs in self._store.messages():
+            if pairs := [pair for job in jobs for pair in job.bookings.values()]:
+                found[jobs[0].id] = pairs
+        return found
 
     def drain(self, *, delayed: bool = False) -> None:
         """Runs jobs, their retries and the jobs that they send, until none is ready.

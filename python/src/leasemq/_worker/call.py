@@ -21,13 +21,14 @@ from functools import partial
 from types import FrameType
 from typing import Any, Protocol
 
+from .. import _booking
 from .._app import AroundHook, Subscription
 from .._definition import CannotRun, bind
-from .._errors import Cancelled, Duplicate, Postpone, Reject, Retry
+from .._errors import BookingPostponed, Cancelled, Duplicate, Postpone, Reject, Retry
 from .._green import current_greenlet
 from .._job import CopiedLink, Job, Link, running_job
 from .._message import to_bytes
-from .._steps import StepChannel, Steps, Stopped
+from .._steps import Exchange, StepChannel, Steps, Stopped
 from . import errorplace, stepoutput
 from .batchentries import ListOfResults, arrange, error_of_entry, unfinished
 from .channel import decode_job
@@ -63,7 +64,7 @@ running_handler: ContextVar[tuple[list[Attempt], object]] = ContextVar("leasemq_
 """The jobs of the handler that the caller belongs to, and that handler's thread id or asyncio task. Hooks have none."""
 
 
-class Reporter(StepChannel, Protocol):
+class Reporter(StepChannel, _booking.BookingChannel, Protocol):
     """Where an attempt writes its lines: a Channel, or its stand-in in testing.inline."""
 
     def write(self, line: dict[str, object]) -> None: ...
@@ -95,7 +96,7 @@ class Attempt(Link):
         self.returned_error: BaseException | None = (
             None  # the job's entry in the list that a batch handler has returned
         )
-        self._has_emitted = False
+        self._has_emitted = self._has_booked = False
 
     def __reduce__(self) -> tuple[object, ...]:
         return CopiedLink, ()
@@ -121,6 +122,18 @@ class Attempt(Link):
 
     def checkpoint(self, data: bytes) -> Future[None]:
         return self._channel.request_checkpoint(self.number, data)
+
+    @property
+    def is_async(self) -> bool:
+        return bool(self.call and self.call.is_async)
+
+    def book(self, units: int) -> Exchange[_booking.Booking]:
+        line = {"type": "book", "job": self.number, "units": units} | _booking.running_function.get().fields(self)
+        if (call := self.call) and call.subscription.batch and any(other._has_booked for other in call.attempts):
+            line["has_booked"] = True
+        booking = yield from _booking.request(self._channel, line, lambda: self.cause or "cancelled")
+        self._has_booked = True
+        return booking
 
     def stop(self, cause: str, timeout_text: str = "") -> None:
         """Tells the handler to stop. Any thread may call it.
@@ -194,7 +207,8 @@ class Attempt(Link):
 
     def _outcome(self, error: BaseException | None) -> dict[str, object]:
         if isinstance(error, Postpone):
-            return {"type": "postpone", "delay_ms": error.delay_ms}
+            reason = {"error": str(error.__cause__)} if isinstance(error.__cause__, BookingPostponed) else {}
+            return {"type": "postpone", "delay_ms": error.delay_ms, **reason}
         if isinstance(error, ListOfResults):
             return {"type": "postpone", "delay_ms": 0}
         if isinstance(error, Stopped):  # leasemq work knows the reason, which overrides this outcome

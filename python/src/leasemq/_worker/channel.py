@@ -14,7 +14,7 @@ from concurrent.futures import Future
 from datetime import datetime
 from typing import Any
 
-from .._errors import CheckpointError
+from .._errors import CheckpointError, Error
 from .._interrupts import release_leaked
 from .._job import Job, Link
 from .._steps import Line
@@ -94,6 +94,11 @@ class Channel:
         for i, part in enumerate(parts, 1):
             head = json.dumps(line | {"more": i < len(parts)}).encode().removesuffix(b"}")
             self.write_bytes(b'%b,"children":%b}\n' % (head, part))
+
+    def request_booking(self, line: Line, on_reply: Callable[[Line], None] | None) -> None:
+        if "bookings" not in process.features:  # doing nothing could exceed a budget that an operator has set
+            raise Error("a booking needs the leasemq binary of version 0.13 or later")
+        self.request_step(line, on_reply, [])
 
     def resolve_step(self, line: Line) -> None:
         self._step_replies.pop(line["request"])(line)

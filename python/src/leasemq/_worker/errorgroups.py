@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from .._errors import Cancelled, Duplicate, Postpone, Reject, Retry
+from .._errors import BookingPostponed, Cancelled, Duplicate, Postpone, Reject, Retry
 
 CHOSEN_OUTCOMES = (Cancelled, Reject, Retry, Postpone, Duplicate)
 """The exceptions by which a handler chooses its outcome. Within a group, an earlier one overrides a later one."""
+_EXPECTED = (*CHOSEN_OUTCOMES, BookingPostponed)
 
 
 def choose(error: BaseException) -> BaseException:
@@ -14,7 +15,7 @@ def choose(error: BaseException) -> BaseException:
     A group stands for a chosen outcome among its members. If it also has unexpected errors, the group itself fails the
     attempt, unless the job is cancelled or rejected anyway.
     """
-    members = _members(error)
+    members = [_postponement(m) if isinstance(m, BookingPostponed) else m for m in _members(error)]
     expected = all(isinstance(member, CHOSEN_OUTCOMES) for member in members)
     for kind in CHOSEN_OUTCOMES if expected else (Cancelled, Reject):
         for member in members:
@@ -23,6 +24,12 @@ def choose(error: BaseException) -> BaseException:
                     member.__context__ = error  # the traceback then shows the other errors
                 return member
     return error
+
+
+def _postponement(error: BookingPostponed) -> Postpone:
+    postponement = Postpone(0.001)  # without a delay, the suspension of another branch would override it
+    postponement.__cause__ = error
+    return postponement
 
 
 def unlink_from_group(error: BaseException) -> None:
@@ -40,7 +47,7 @@ def reason_of(error: BaseException) -> BaseException:
 
 def first_unexpected(error: BaseException) -> BaseException:
     """Returns the member of a group that describes a failure. Any other exception describes itself."""
-    return next((member for member in _members(error) if not isinstance(member, CHOSEN_OUTCOMES)), error)
+    return next((member for member in _members(error) if not isinstance(member, _EXPECTED)), error)
 
 
 def _members(error: BaseException) -> list[BaseException]:

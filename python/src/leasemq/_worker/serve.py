@@ -167,7 +167,7 @@ class _Worker:
             for line in lines:
                 if line["type"] == "job":
                     self._accept(line)
-                elif line["type"] == "step":
+                elif line["type"] in ("step", "booked"):
                     self._channel.resolve_step(line)
                 elif line["type"] == "saved":
                     self._channel.resolve_checkpoint(line)

@@ -11,6 +11,7 @@ from contextvars import ContextVar
 from typing import Any, NamedTuple
 
 from .. import _children, _stepvalues
+from .._booking import RunningFunction, running_function
 from .._branches import current_task
 from .._children import Failed, Timeout
 from .._errors import Duplicate, Error, Postpone, Reject, Retry
@@ -183,12 +184,15 @@ class Run:
         self._output_token = running_output.set(self._output)
         self._try_token = running_try.set((self._job, self._is_last_try))
         self._token, self._started = running_step.set((self._job, self._name)), time.monotonic()
+        deadline = self._started + self._timeout_ms / 1000 if self._timeout_ms else None
+        self._function_token = running_function.set(RunningFunction(link, self._name, deadline))
 
     def __exit__(self, raised: type[BaseException] | None, *_: object) -> None:
         self._ran_ms = int((time.monotonic() - self._started) * 1000)
         running_output.reset(self._output_token)
         if self._output:
             self._output.end(has_raised=bool(raised))
+        running_function.reset(self._function_token)
         running_step.reset(self._token)
         running_try.reset(self._try_token)
         if not raised and self._job and self._job._link.noticed:  # the function has given up
