@@ -84,7 +84,9 @@ func reporting(h client.Handler) (client.Handler, chan error) {
 func isPostponement(err error) bool { return errors.As(err, new(client.ErrPostpone)) }
 
 func TestLongWaitForBudgetMarksNothingAndUsesNoTry(t *testing.T) {
-	rules := client.GroupOptions{Stalled: 10 * time.Second, Invisible: 5 * time.Second, MaxRenewals: client.UnlimitedRenewals}
+	rules := client.GroupOptions{
+		Stalled: 10 * time.Second, Invisible: 5 * time.Second, MaxRenewals: client.UnlimitedRenewals,
+	}
 	withBudget(t, rules, func(t *testing.T, b *budgeted) {
 		b.leaveTooLittle()
 		h, results := reporting(books(90))

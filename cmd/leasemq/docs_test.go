@@ -146,7 +146,8 @@ func TestUserGuideGoExamplesAreTested(t *testing.T) {
 	unindent := func(code string) string { return "\n" + strings.ReplaceAll(code, "\t", "") }
 	var tested string
 	for _, file := range []string{
-		"manual/manual_test.go", "manual/idempotent_linux_test.go", "hello/main.go", "worker/main.go", "producer/main.go",
+		"manual/manual_test.go", "manual/idempotent_linux_test.go", "manual/budget_test.go", "hello/main.go",
+		"worker/main.go", "producer/main.go",
 	} {
 		tested += unindent(read(t, "../../examples/"+file))
 	}

@@ -174,8 +174,8 @@ func (c *child) dispatch(line *report) error {
 		return nil
 	}
 	ends, _ := line.outcome()
-	isKnown := ends || line.step != nil || line.booking != nil
-	if !isKnown && line.Type != "progress" && line.Type != "checkpoint" && line.Type != "output" && line.Type != "stack" {
+	if !ends && line.step == nil && line.booking == nil &&
+		line.Type != "progress" && line.Type != "checkpoint" && line.Type != "output" && line.Type != "stack" {
 		return fmt.Errorf("the type %.20q is unknown", line.Type)
 	}
 	c.mu.Lock()

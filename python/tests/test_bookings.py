@@ -54,7 +54,7 @@ def test_a_correction_frees_units_and_a_booking_above_the_budget_fails(project, 
             project.drain()
             == ["a booking of 101 units exceeds the whole budget of the job's group, which is 100/h"] * count
         )
-    assert not project.dead()
+    assert project.dead().strip() == "[]"
 
 
 @both_forms
@@ -166,6 +166,27 @@ def test_a_shutdown_releases_a_job_that_waits_for_its_first_booking(project, sen
     assert worker.wait(PATIENCE) == 0
     raise_budget(project)
     assert project.drain() == ["failures 0"] * 2
+
+
+def test_a_shutdown_does_not_postpone_a_batch_that_has_booked(project, sender):
+    project.write("""
+        import threading
+
+        @app.batch_handler("t", group="g", size=2, wait=60)
+        def handle(jobs):
+            note(jobs[0].book(60).units)
+            threading.Timer(1, note, ["waiting"]).start()
+            note(jobs[1].book(60).units)
+    """)
+    project.group("--budget", "100/h")
+    sender.send_batch("t", ["a", "b"])
+    worker = project.start("--finish-within", "1h")
+    project.notes(1)
+    worker.terminate()
+    project.notes(2)
+    raise_budget(project)
+    assert worker.wait(PATIENCE) == 0
+    assert project.notes() == ["60", "waiting", "60"]
 
 
 @pytest.mark.parametrize(
