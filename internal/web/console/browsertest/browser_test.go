@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os/exec"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -176,8 +177,32 @@ func eval[T any](b *tab, expression string) T {
 // statement's effects are lost with the old page, and the browser's refusal is no failure.
 func (b *tab) do(statement string) {
 	b.t.Helper()
-	if _, err := try(b, chromedp.Evaluate[chromedp.Void](statement)); err != nil && !isRefusal(err) {
+	if _, err := try(b, chromedp.Evaluate[chromedp.Void](statement)); err != nil && !isReload(err) {
 		b.t.Fatalf("%s: %v", statement, err)
+	}
+}
+
+// reloadMessages are the browser's refusals of a command whose page was replaced. Their code is that of other refusals.
+var reloadMessages = []string{
+	"Inspected target navigated or closed", "Execution context was destroyed.", "Cannot find default execution context",
+}
+
+// isReload reports whether the browser has refused a command because the page was loaded again.
+func isReload(err error) bool {
+	refusal, ok := errors.AsType[*cdproto.Error](err)
+	return ok && slices.Contains(reloadMessages, refusal.Message)
+}
+
+func TestAReloadIsToldFromOtherRefusals(t *testing.T) {
+	b := openTab(t, startWork(t).URL)
+	if _, err := try(b, chromedp.Evaluate[any]("Symbol()")); !isRefusal(err) || isReload(err) {
+		t.Errorf("a value that cannot be returned: %v", err)
+	}
+	_, err := chromedp.Call(b.ctx, runtime.Evaluate, runtime.EvaluateParams{
+		Expression: "new Promise(() => location.reload())", AwaitPromise: new(true),
+	})
+	if !isReload(err) {
+		t.Errorf("a command that a reload interrupts: %v", err)
 	}
 }
 
