@@ -62,7 +62,7 @@ type ConsumerOptions struct {
 	// are renewed while they wait. With a negative value, a message is popped only when a handler is free to start it.
 	// That is always so if a key of the group has a rate, or if MaxSessionLosses is below 3. A group that is ordered or
 	// has key limits prefetches the work of a few round trips, and a positive value only lowers that. So does a fair or
-	// rated group, but only over a slow link, and only as far as its shares and its rate allow.
+	// rated group, but only as far as its shares and its rate allow.
 	// A message whose StartWithin passes while it waits is not started.
 	//
 	// The default, 0, prefetches as many messages as the handlers have recently finished in 50 ms. That is hundreds for

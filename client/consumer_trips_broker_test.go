@@ -343,20 +343,31 @@ func mostUnacked(r *running, watch time.Duration) (most uint64) {
 }
 
 func TestQuickLinkLeavesFewFinishedJobsUnacked(t *testing.T) {
-	const workers = 8
-	for name, c := range map[string]struct {
-		rules      client.GroupOptions
-		jobs, most int
-	}{
-		"plain":       {client.GroupOptions{}, 20_000, 1500}, // what is gathered in 1 ms, and one request
-		"fair":        {client.GroupOptions{Fair: true}, 2000, 2 * workers},
-		"a high rate": {client.GroupOptions{MaxRate: 100_000}, 2000, 2 * workers},
-	} {
+	const workers, jobs = 8, 20_000
+	const atMost = 1500 // what is gathered in 1 ms, and one request
+	for name, rules := range map[string]client.GroupOptions{"plain": {}, "ordered": {Ordered: true}} {
 		t.Run(name, func(t *testing.T) {
-			inSetting(t, loopback, c.rules, func(t *testing.T, k *tripFleet) {
-				k.send(c.jobs/100, quickJob, numberedKeys(100)...)
-				if most := mostUnacked(k.addConsumer(workers), 25*time.Millisecond); most == 0 || int(most) > c.most {
-					t.Errorf("up to %d finished jobs were not acked, want at most %d", most, c.most)
+			inSetting(t, loopback, rules, func(t *testing.T, k *tripFleet) {
+				k.send(jobs/5000, quickJob, numberedKeys(5000)...)
+				if most := mostUnacked(k.addConsumer(workers), 25*time.Millisecond); most == 0 || most > atMost {
+					t.Errorf("up to %d finished jobs were not acked, want at most %d", most, atMost)
+				}
+			})
+		})
+	}
+}
+
+// Without prefetching, each handler would start one job in each trip.
+func TestFairAndRatedGroupsPrefetchOverAQuickLink(t *testing.T) {
+	const workers, trips = 8, 20
+	for name, rules := range prefetchingRules {
+		t.Run(name, func(t *testing.T) {
+			inSetting(t, loopback, rules, func(t *testing.T, k *tripFleet) {
+				k.send(50, quickJob, numberedKeys(100)...)
+				k.addConsumer(workers)
+				time.Sleep(trips * k.trip())
+				if started := k.startsIn(trips * k.trip()); started < workers*trips*5/4 {
+					t.Errorf("%d handlers have started %d jobs in the time of %d trips", workers, started, trips)
 				}
 			})
 		})

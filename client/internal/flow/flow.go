@@ -44,7 +44,7 @@ type Controller struct {
 	config Config
 
 	handlers handlers // calls.go
-	trips    trips    // trips.go
+	trips    trips    // window.go
 	lastPop  lastPop  // pop.go
 	commits  commits  // prefetch.go
 

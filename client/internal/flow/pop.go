@@ -11,8 +11,10 @@ const tripShare = 4
 
 // Pop is the pop that a consumer has room for.
 type Pop struct {
-	Max      int // how many messages to request; 0 if there is no room
-	Prefetch int // protocol.PopRequest.Prefetch
+	Max int // how many messages to request; 0 if there is no room
+	// Prefetch is the part of Max that would wait for a handler, in a fair or rated group. The broker decides how much
+	// of it the consumer gets.
+	Prefetch int
 	// Waits says that the pop may wait at the broker. It does not while all workers are busy, because a message that
 	// arrives then is better delivered to a consumer that is free.
 	Waits bool
@@ -67,7 +69,7 @@ func (c *Controller) popFor(now time.Time, f Facts, prefetch, numUnanswered int)
 	batch, free, last := c.config.Batch, c.numFreeWorkers(), &c.lastPop
 	isCollecting := f.Buffered < c.CollectLimit()
 	extra := 0
-	if c.marksPrefetch(f.Group) && !last.gotPrefetch {
+	if f.MayHaveRates && !last.gotPrefetch {
 		prefetch, extra = 0, prefetch // the broker may refuse again, so only a pop for free workers asks
 	}
 	if f.Buffered > 0 && prefetch == 0 && f.HasKeyRules && !isCollecting {
@@ -106,9 +108,9 @@ func (c *Controller) popFor(now time.Time, f Facts, prefetch, numUnanswered int)
 	}
 	p := Pop{Max: min(n, protocol.MaxPopMessages), CarriesAcks: f.MayHaveRates, releaseSeq: c.releaseSeq}
 	if overlaps {
-		p.MaxUnanswered = c.trips.maxPops()
+		p.MaxUnanswered = c.maxPops()
 	}
-	if c.marksPrefetch(f.Group) {
+	if f.MayHaveRates {
 		p.Prefetch = p.Max - min(max(free*batch-f.Buffered-asked, 0), p.Max)
 	}
 	p.Waits = waits && p.Prefetch < p.Max

@@ -29,9 +29,9 @@ const (
 	maxPrefetchBytes = 4 << 20
 	// A consumer prefetches at most 1/prefetchShare of Group.MaxInFlight, to leave some for other consumers.
 	prefetchShare = 10
-	// While whole pops arrive over a slow link, the two limits on the number are slowLinkFactor times as high, because
+	// While full pops arrive, the two limits on the number are multiplied by the window, up to maxWindowFactor, because
 	// most of those messages are still on their way.
-	slowLinkFactor = 3
+	maxWindowFactor = 3
 )
 
 // leaseShare returns how many of a queue's leases one consumer may use for prefetching.
@@ -54,8 +54,6 @@ func (c *Controller) wantedPrefetch(now time.Time, g Group) int {
 	switch {
 	case option < 0, isRevoked:
 		return 0
-	case g.MayHaveRates && !c.marksPrefetch(g): // the broker spaces deliveries, and a buffer would bunch their starts
-		return 0
 	case !c.prefetchesByTime(g):
 		return c.fixedPrefetch
 	case h.perMessage == 0, now.Before(h.pausedUntil), g.HasKeyRules && c.lastPop.isDrained:
@@ -70,8 +68,8 @@ func (c *Controller) wantedPrefetch(now time.Time, g Group) int {
 		perWorker -= perWorker % c.config.Batch
 	}
 	most := min(maxPrefetch, g.leaseShare())
-	if c.lastPop.isFull && c.trips.isSlowLink() {
-		most *= slowLinkFactor
+	if c.lastPop.isFull {
+		most *= min(c.window(), maxWindowFactor)
 	}
 	workers := max(c.config.Workers-h.numSlow(now, c.commits.horizon()), 0)
 	n := min(workers*perWorker, most, maxPrefetchBytes/max(c.lastPop.messageBytes, 1))
@@ -86,10 +84,6 @@ func (c *Controller) wantedPrefetch(now time.Time, g Group) int {
 func (c *Controller) prefetchesByTime(g Group) bool {
 	return c.config.Prefetch == 0 || c.config.Prefetch > 0 && g.HasKeyRules
 }
-
-// marksPrefetch reports whether the consumer prefetches in a fair or rated group. Its pops then say which part would
-// wait for a handler, and the broker decides how much of it they get.
-func (c *Controller) marksPrefetch(g Group) bool { return g.MayHaveRates && c.trips.isSlowLink() }
 
 // PrefetchRevoked records that an operator or the broker has released the lease of a prefetched message.
 func (c *Controller) PrefetchRevoked() { c.isPrefetchRevoked = true }
