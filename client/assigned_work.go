@@ -109,7 +109,7 @@ func (q *queueRun) ready(now time.Time) (t *turn, wait time.Duration) {
 		return nil, -1
 	case !q.alive(now):
 		return nil, silentRecheck
-	case q.full(1):
+	case q.full(1), !q.s.isCaughtUp(now):
 		return nil, 0
 	}
 	if q.retry != nil && q.retry.d.Offset < q.groupAt { // the broker has removed it, so it could not even be cancelled

@@ -34,6 +34,7 @@ type Client struct {
 	sessions map[uint64]*Session // the live sessions, by id
 	timings  map[timing]int      // how many of those sessions have each timing
 	heart    heart
+	freezes  freezeWatch   // runs while a Consumer has a session
 	left     chan struct{} // nil before Close; see awaitLeave
 
 	checkedProfiles sync.Map // the names of the groups that checkProfile has looked at
@@ -174,7 +175,7 @@ func newClient(ctx context.Context, addr string, lookupHost locator.LookupFunc, 
 		o.Login = login
 	}
 	c := &Client{sessions: make(map[uint64]*Session), timings: make(map[timing]int)}
-	c.heart.client = c
+	c.heart.client, c.freezes.epoch = c, time.Now()
 	c.link = newLink(addrs, lookupHost, o.withDefaults(), c)
 	if err := (&supervisor{link: c.link, connector: c.link.connector, sessions: c}).start(ctx); err != nil {
 		return nil, err
@@ -354,6 +355,10 @@ func (c *Client) add(s *Session) error {
 	c.timings[s.timing()]++
 	c.updateTimeouts()
 	c.heart.beatBy(s.mustBeat)
+	if s.ownedByConsumer {
+		c.freezes.begin()
+		s.catchUp.done.Store(c.freezes.latestResumption(time.Now()))
+	}
 	return nil
 }
 
@@ -366,6 +371,9 @@ func (c *Client) forget(s *Session) {
 			delete(c.timings, s.timing())
 		}
 		c.updateTimeouts()
+		if s.ownedByConsumer {
+			c.freezes.end()
+		}
 	}
 }
 

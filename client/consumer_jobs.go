@@ -20,7 +20,7 @@ const (
 // not change until the job is recycled.
 type job struct {
 	d         *Delivery // the delivery that the handler receives
-	arrivedAt time.Time // when the pop's answer arrived
+	arrivedAt time.Time // when the pop's answer arrived; after a freeze, when the pop was sent
 	startBy   time.Time // see latestStart
 
 	older, newer *job // links in consumerRun.jobs

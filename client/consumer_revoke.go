@@ -3,8 +3,10 @@ package client
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
+	"github.com/leasemq/leasemq/client/internal/flow"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -17,7 +19,7 @@ func (c *Client) messageCancelled(m protocol.Cancelled) {
 		return
 	}
 	if run := s.run.Load(); run != nil {
-		go run.revoke(&revocation{m, ErrCancelled})
+		run.revoke(m, ErrCancelled)
 	}
 	for _, q := range s.queueRuns() {
 		if q.own.Claim == m.Token && q.own.Queue == int(m.Queue) && q.own.Topic == m.Topic {
@@ -39,12 +41,8 @@ func (c *Client) leaseChanged(m protocol.LeaseChanged) {
 	switch {
 	case run == nil:
 	case m.ExtendMs == 0:
-		run.pendingRevocations.Add(1) // blocks pops until the release has been processed
-		go func() {
-			run.revoke(&revocation{protocol.Cancelled{Session: m.Session, Token: m.Token, Queue: m.Queue, Offset: m.Offset, Topic: m.Topic}, ErrReleased})
-			run.pendingRevocations.Add(-1)
-			run.signalRoom()
-		}()
+		lease := protocol.Cancelled{Session: m.Session, Token: m.Token, Queue: m.Queue, Offset: m.Offset, Topic: m.Topic}
+		run.revoke(lease, ErrReleased)
 	default:
 		go run.extended(&m, at)
 	}
@@ -54,35 +52,50 @@ func (c *Client) leaseChanged(m protocol.LeaseChanged) {
 // the handler's cancellation.
 type revocation struct {
 	protocol.Cancelled
-	why error
+	why       error
+	arrivedAt time.Time
 }
 
-// maxEarly is how many revocations a run remembers for messages whose pop answer it has not processed yet.
-const maxEarly = 64
-
 // revoke stops the work on a revoked lease. If the run has no such job yet, it remembers the revocation for addJobs.
-func (r *consumerRun) revoke(m *revocation) {
+// The reader calls it, so the revocation applies before any later answer; see session_freeze.go.
+func (r *consumerRun) revoke(lease protocol.Cancelled, why error) {
 	var due dueList
 	r.mu.Lock()
-	if j := r.jobs.withLease(&m.Cancelled); j == nil {
-		r.earlyRevocations = append(r.earlyRevocations, *m)
-		r.earlyRevocations = r.earlyRevocations[max(len(r.earlyRevocations)-maxEarly, 0):]
-	} else if !j.completed && j.lost == nil {
-		j.lost = m.why
-		if j.state == jobRunning && errors.Is(m.why, ErrReleased) {
-			r.flow.CallRevoked(&j.work.flowCall)
-		}
-		if j.state != jobRunning && j.state != jobFinished && errors.Is(m.why, ErrReleased) {
-			r.flow.PrefetchRevoked()
-		}
-		if j.state != jobFinished {
-			r.keeper.drop(&j.alarm)
-			r.leaseOver(j, m.why, &due)
-		}
-		j.lease.forget()
+	if m := (revocation{lease, why, time.Now()}); !r.applyRevocation(&m, &due) {
+		r.earlyRevocations = append(r.earlyRevocations, m)
+		r.earlyRevocations = r.earlyRevocations[max(len(r.earlyRevocations)-flow.MaxJobs, 0):]
 	}
 	r.mu.Unlock()
 	due.run(r)
+}
+
+// applyEarlyRevocations removes the revoked jobs of the latest pop from the buffer. It keeps the revocations that
+// arrived since that pop began, because their jobs may be in the answers to later pops. The caller holds r.mu.
+func (r *consumerRun) applyEarlyRevocations(popBegan time.Time) {
+	r.earlyRevocations = slices.DeleteFunc(r.earlyRevocations, func(m revocation) bool {
+		return m.arrivedAt.Before(popBegan) || r.applyRevocation(&m, new(dueList)) // no handler has those jobs
+	})
+}
+
+// applyRevocation returns false if the run has no job with the lease. The caller holds r.mu.
+func (r *consumerRun) applyRevocation(m *revocation, due *dueList) bool {
+	j := r.jobs.withLease(&m.Cancelled)
+	if j == nil || j.completed || j.lost != nil {
+		return j != nil
+	}
+	j.lost = m.why
+	if j.state == jobRunning && errors.Is(m.why, ErrReleased) {
+		r.flow.CallRevoked(&j.work.flowCall)
+	}
+	if j.state != jobRunning && j.state != jobFinished && errors.Is(m.why, ErrReleased) {
+		r.flow.PrefetchRevoked()
+	}
+	if j.state != jobFinished {
+		r.keeper.drop(&j.alarm)
+		r.leaseOver(j, m.why, due)
+	}
+	j.lease.forget()
+	return true
 }
 
 // wasCancelled reports whether the message of j was cancelled with Client.CancelJob.

@@ -8,6 +8,9 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
+// maxEarly is how many pushes a run remembers for messages whose pop answer it has not processed yet.
+const maxEarly = 64
+
 // jobWaited handles the push JOB_WAITED: a session gets a job that has waited because its workers kept stopping.
 func (c *Client) jobWaited(m protocol.JobWaited) {
 	c.mu.Lock()

@@ -136,6 +136,7 @@ type Session struct {
 	outputs        outputSender
 
 	failureLimit failureLimit // has a lock of its own
+	catchUp      catchUp      // has a lock of its own
 
 	identity string // of the cluster that has the session; it never changes
 }

@@ -188,6 +188,7 @@ func (s *Session) connectionLost(at time.Time) {
 func (c *Client) greeted() {
 	for _, s := range c.live() {
 		s.restartClock()
+		s.catchUp.reconnected.Store(c.freezes.latestResumption(time.Now()))
 		s.signalQueuesChanged() // a push may have been missed
 		c.link.will.warnAboutHandOver(s)
 		if s.grace != 0 {

@@ -35,6 +35,7 @@ type child struct {
 	memory     memoryGauge
 
 	isReady       bool        // used only by the reading goroutine
+	isSyncing     atomic.Bool // a sync line has no reply yet
 	stoppedForJob atomic.Bool // the process was terminated to stop one of its jobs
 
 	mu      sync.Mutex
@@ -65,6 +66,7 @@ type job struct {
 	batchContinues atomic.Bool
 
 	// Guarded by child.mu.
+	hasCancelLine         bool
 	isOverdue             bool
 	timedOutBehindOverdue bool // another job was overdue at its timeout, and may have kept it from running
 }
@@ -172,6 +174,9 @@ func (c *child) dispatch(line *report) error {
 		}
 		c.retire("it has asked for that")
 		return nil
+	}
+	if line.Type == "sync" && c.isReady {
+		return c.beginSync()
 	}
 	ends, _ := line.outcome()
 	if !ends && line.step == nil && line.booking == nil &&

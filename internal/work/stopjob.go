@@ -18,8 +18,8 @@ import (
 func (c *child) stopJob(number uint64, j *job, cause error, finished <-chan struct{}) {
 	c.mu.Lock()
 	j.timedOutBehindOverdue = c.numOverdue > 0 && errors.Is(cause, errTimeout)
+	c.queueCancel(number, j, cause)
 	c.mu.Unlock()
-	c.send(cancelLine(number, cause))
 	j.bookings.noteTold()
 	stopProcess := func(why string, stop func()) {
 		if c.mustStop(number) {

@@ -67,7 +67,7 @@ func (r *runner) supervise(index int) {
 func (r *runner) runPersistent(index int) lifetime {
 	p, err := r.start([]string{
 		workEnvPrefix + "PROTOCOL=1",
-		workEnvPrefix + "FEATURES=rules,retire,result,output,fail_delay,priorities,schedules,retries,tasks,timeouts,last_attempt,stack,steps,step_recovery,step_branches,step_parallel,unique_until,unique_rules,output_restart,step_output,bookings",
+		workEnvPrefix + "FEATURES=rules,retire,result,output,fail_delay,priorities,schedules,retries,tasks,timeouts,last_attempt,stack,steps,step_recovery,step_branches,step_parallel,unique_until,unique_rules,output_restart,step_output,bookings,sync",
 		workEnvPrefix + "INDEX=" + strconv.Itoa(index),
 	}, nil)
 	if err != nil {

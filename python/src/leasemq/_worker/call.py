@@ -77,6 +77,8 @@ class Reporter(StepChannel, _booking.BookingChannel, Protocol):
 class Attempt(Link):
     """A job in this process."""
 
+    is_synced = False  # a FreezeGate has held the job, and let it go
+
     def __init__(self, channel: Reporter, subscription: Subscription, line: dict[str, Any]) -> None:
         self._channel = channel
         self.subscription = subscription
@@ -285,11 +287,16 @@ class Ending:
         self.result = self.error = None
 
 
+NOT_STARTED = Ending()
+"""The result of a call that was not allowed to start."""
+
+
 class Call:
     """A call of a task or handler with one job, or of a batch handler with several."""
 
-    def __init__(self, attempts: list[Attempt]) -> None:
+    def __init__(self, attempts: list[Attempt], may_start: Callable[[list[Attempt]], bool] = lambda _: True) -> None:
         self.attempts = attempts
+        self._may_start = may_start
         self.subscription = attempts[0].subscription
         self.interrupted = False  # its task was cancelled
         first = attempts[0]
@@ -340,6 +347,8 @@ class Call:
 
     def run(self, hooks: Sequence[AroundHook], wait: Callable[[Call, Awaitable[object]], Ending]) -> Ending:
         """Runs a ``def`` handler. If it is a decorator of an ``async def``, ``wait`` runs what it returns."""
+        if not self._may_start(self.attempts):
+            return NOT_STARTED
         try:
             self._bind_task()
             return Ending(self._call_within(hooks, wait))
@@ -367,6 +376,8 @@ class Call:
 
     async def arun(self, hooks: Sequence[AroundHook], started: Awaitable[object] | None) -> Ending:
         """Runs an ``async def`` handler, or awaits what a ``def`` handler has returned."""
+        if started is None and not self._may_start(self.attempts):
+            return NOT_STARTED
         try:
             self._bind_task()
             return Ending(await self._await_within(hooks, started))

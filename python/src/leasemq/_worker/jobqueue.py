@@ -38,6 +38,7 @@ class BatchQueue:
         self._changed = threading.Condition()
         self._jobs: deque[Attempt] = deque()
         self._isolated: deque[Attempt] = deque()
+        self._is_due = False
         self._closed = False
 
     def put(self, attempt: Attempt) -> None:
@@ -45,6 +46,13 @@ class BatchQueue:
             self._jobs.append(attempt)
             if len(self._jobs) in (1, self._batch.size):
                 self._changed.notify()
+
+    def put_back(self, attempts: list[Attempt]) -> None:
+        """Returns jobs whose batch has not started. They have waited already, so the next batch is due at once."""
+        with self._changed:
+            self._jobs.extendleft(reversed(attempts))
+            self._is_due = True
+            self._changed.notify()
 
     def isolate(self, attempts: list[Attempt]) -> None:
         """Makes each job a batch of its own, ahead of all other jobs."""
@@ -90,7 +98,8 @@ class BatchQueue:
                     continue
                 now = time.monotonic()
                 deadline = deadline or now + self._batch.wait_seconds
-                if len(self._jobs) >= self._batch.size or now >= deadline:
+                if len(self._jobs) >= self._batch.size or now >= deadline or self._is_due:
+                    self._is_due = False
                     return _as_batch([self._jobs.popleft() for _ in range(min(len(self._jobs), self._batch.size))])
                 self._changed.wait(deadline - now)
             return []

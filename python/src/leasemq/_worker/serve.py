@@ -12,6 +12,7 @@ Each job runs in a copy of its thread's context, so the context variables that i
 from __future__ import annotations
 
 import _thread
+import itertools
 import os
 from collections.abc import Awaitable, Callable, Collection
 from concurrent.futures import Future, wait
@@ -25,9 +26,10 @@ from .._green import has_green_threads
 from .._job import running_job
 from . import djangohooks, errorplace, process
 from .batchentries import ListOfResults
-from .call import Attempt, Call, Ending
+from .call import NOT_STARTED, Attempt, Call, Ending
 from .channel import Channel
 from .eventloop import EventLoop
+from .freeze import TICK_SECONDS, FreezeGate
 from .interrupter import Interrupter
 from .jobqueue import BatchQueue, JobQueue
 
@@ -82,6 +84,7 @@ class _Worker:
         self._stopped: Future[None] = Future()
         self._attempts: dict[int, Attempt] = {}
         self._interrupter = Interrupter()
+        self._gate: FreezeGate | None = None  # a binary of 0.12 knows no sync line
         self._queues = {  # of the handlers that have threads
             s: BatchQueue(s.batch) if s.batch else JobQueue()
             for s in self._subscriptions.values()
@@ -101,6 +104,9 @@ class _Worker:
         else:
             self._start_threads()
         self._report_ready()
+        if "sync" in process.features:
+            self._gate = FreezeGate(partial(self._channel.write, {"type": "sync"}))
+            process.start_thread("leasemq freezes", self._watch_for_freezes, self._gate)
         process.start_thread("leasemq reader", self._read)
         if any(s.has_steps or any(t.has_steps for t in s.tasks.values()) for s in self._subscriptions.values()):
             process.start_thread("leasemq steps", self._announce_slow_steps)
@@ -175,6 +181,8 @@ class _Worker:
                     self._cancel(line)
                 elif line["type"] == "interrupt":
                     self._interrupt(line["job"])
+                elif line["type"] == "synced" and self._gate:
+                    self._dispatch_again(self._gate.note_synced())
                 elif line["type"] == "stop":
                     self._stopped.set_result(None)
                     for queue in self._queues.values():
@@ -182,6 +190,10 @@ class _Worker:
                     return
             del lines, line  # an idle reader must not keep the bodies
         os._exit(1)  # leasemq work has died, so other workers get the jobs
+
+    def _watch_for_freezes(self, gate: FreezeGate) -> None:
+        while not wait([self._stopped], TICK_SECONDS).done:
+            gate.note_running()
 
     def _announce_slow_steps(self) -> None:
         while not wait([self._stopped], _SLOW_STEP_SECONDS).done:
@@ -193,11 +205,40 @@ class _Worker:
     def _accept(self, line: dict[str, Any]) -> None:
         subscription = self._subscriptions[line["topic"], line["group"]]
         attempt = self._attempts[line["job"]] = Attempt(self._channel, subscription, line)
-        if queue := self._queues.get(subscription):
+        self._dispatch(attempt)
+
+    def _dispatch(self, attempt: Attempt) -> None:
+        if queue := self._queues.get(attempt.subscription):
             queue.put(attempt)
         else:
-            call = Call([attempt])
+            call = Call([attempt], self._may_start)
             self._loop.start(call, self._hooks, None, partial(self._finish, call))
+
+    def _may_start(self, attempts: list[Attempt]) -> bool:
+        if self._gate and not self._gate.is_open() and not all(attempt.is_synced for attempt in attempts):
+            return False
+        return not any(attempt.is_withdrawn or attempt.cause == "cancelled" for attempt in attempts)
+
+    def _put_off(self, attempts: list[Attempt]) -> None:
+        """Takes the jobs of a call that has not started. One that has to stop is released without a failure."""
+        wanted = []
+        for attempt in attempts:
+            attempt.call, attempt.batch = None, ()
+            if self._gate and self._gate.hold(attempt):
+                continue
+            if attempt.cause or attempt.is_withdrawn:
+                self._report(attempt, Postpone(0))
+            else:
+                wanted.append(attempt)
+        self._dispatch_again(wanted)
+
+    def _dispatch_again(self, attempts: list[Attempt]) -> None:
+        for subscription, run in itertools.groupby(attempts, lambda attempt: attempt.subscription):
+            if isinstance(queue := self._queues.get(subscription), BatchQueue):
+                queue.put_back(list(run))
+            else:
+                for attempt in run:
+                    self._dispatch(attempt)
 
     def _cancel(self, line: dict[str, Any]) -> None:
         if attempt := self._attempts.get(line["job"]):
@@ -208,6 +249,8 @@ class _Worker:
                 attempt.stop(line["cause"], line["error"] if line.get("timed_out") else "")
             if isinstance(queue, BatchQueue) and queue.remove(attempt):
                 self._report(attempt, Cancelled(attempt.cause))
+            elif self._gate and self._gate.remove(attempt):
+                self._report(attempt, Postpone(0))
             elif attempt.is_withdrawn:
                 attempt.withdraw_from_batch()
 
@@ -224,7 +267,7 @@ class _Worker:
 
     def _serve_queue(self, subscription: Subscription) -> None:
         for attempts in self._queues[subscription].calls():
-            process.copy_context().run(self._run, Call(attempts))
+            process.copy_context().run(self._run, Call(attempts, self._may_start))
             del attempts  # an idle thread must not keep the bodies
 
     def _run(self, call: Call) -> None:
@@ -238,6 +281,9 @@ class _Worker:
         return self._loop.run(call, self._async_hooks, started)
 
     def _finish(self, call: Call, ending: Ending) -> None:
+        if ending is NOT_STARTED:
+            self._put_off(call.attempts)
+            return
         self._channel.release_leaked_locks()
         self._report_all(call, ending)
         call.release(ending)
