@@ -27,13 +27,3 @@ func (ld *Leader) noteLater(x *actionlog.Entry) {
 	x.Time, x.Result = ld.Clock.Wall(), actionlog.Done
 	ld.Later(func() { ld.NoteWhenStable(*x) })
 }
-
-// noteMessagesOf adds the number of messages in a topic to the request's action log entry.
-func (ld *Leader) noteMessagesOf(o *request.Request, topicSlot uint32) {
-	if o.Action == nil {
-		return
-	}
-	for _, q := range ld.State.Topics.QueuesOf(topicSlot) {
-		o.Action.Messages += ld.State.Topics.Queue(q).Next - ld.State.Topics.Queue(q).Begin
-	}
-}

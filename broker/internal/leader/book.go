@@ -113,14 +113,3 @@ func (tk *ticker) removeLapsedAccounts() (more bool) {
 	}
 	return len(list) == accountsPerHold
 }
-
-// checkBudgets refuses budgets while some node of the cluster could not read them.
-func checkBudgets(rules *protocol.GroupRules, format uint32) error {
-	isSet := func(units uint32) bool { return units != 0 && units != protocol.UnlimitedUnits }
-	hasPeriod := protocol.IsLongPeriod(max(rules.BudgetPerMs, rules.KeyBudgetPerMs))
-	if format < codec.BudgetFormat && (isSet(rules.Budget) || isSet(rules.KeyBudget) || hasPeriod) {
-		return request.Refusal(protocol.Unsupported, 0, "a group can have a budget only when all nodes of the cluster "+
-			"run version 0.13 or later: upgrade them")
-	}
-	return nil
-}

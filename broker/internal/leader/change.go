@@ -265,7 +265,8 @@ func (ls *leases) flushChange(rec *codec.Change) {
 		if x := &rec.Entries[i]; x.Lost {
 			ls.freeOlderLease(rec.Sub, x.Queue, x.Offset)
 			lost = true
-			if slot, ok := ls.State.Leases.Subs.SlotOf(rec.Sub); ok && !ls.State.Leases.KnowsKey(slot, x.Queue, x.Offset) {
+			if slot, ok := ls.State.Leases.Subs.SlotOf(rec.Sub); ok &&
+				!ls.State.Leases.KnowsKey(slot, x.Queue, x.Offset) {
 				unkeyed = append(unkeyed, *x)
 			}
 		} else if x.Kind == codec.ChangeUnseen {

@@ -1,8 +1,6 @@
 package leader
 
 import (
-	"cmp"
-
 	"github.com/leasemq/leasemq/broker/internal/leader/declarations"
 	"github.com/leasemq/leasemq/broker/internal/leader/schedules"
 	"github.com/leasemq/leasemq/broker/internal/node"
@@ -44,19 +42,19 @@ func (l declarationsLog) TryWrite(bytes int, write func()) bool {
 type declarationsAdmin struct{ ld *Leader }
 
 func (a declarationsAdmin) CreateGroup(name string, rules protocol.GroupRules) error {
-	return a.ld.admin.createGroup(name, rules, 0, 0)
+	return a.ld.groups.Create(name, rules, 0, 0)
 }
 
 func (a declarationsAdmin) CheckStated(rules *protocol.GroupRules) error {
-	return cmp.Or(a.ld.admin.checkMaxRunning(rules.MaxRunning), checkBudgets(rules, a.ld.Journal.Format()))
+	return a.ld.groups.CheckStated(rules)
 }
 
 func (a declarationsAdmin) ReplaceRules(g *heartbeat.Group, rules protocol.GroupRules, set protocol.RuleSet) {
-	a.ld.admin.replaceRules(g, rules, set)
+	a.ld.groups.ReplaceRules(g, rules, set)
 }
 
 func (a declarationsAdmin) CreateTopic(o *request.Request, name string, priorities bool) {
-	a.ld.admin.topicForMessages(o, name, priorities)
+	a.ld.topics.ForMessages(o, name, priorities)
 }
 
 func (a declarationsAdmin) AdmitUniqueRule(topicID uint32, topic string) error {

@@ -23,7 +23,7 @@ func (sb *subscriptions) joinTopic(o *request.Request, r *protocol.JoinTopicRequ
 	case o.Refused(sb.Tx.Admit(node.NewState(maxPopLogBytes))):
 		return
 	}
-	topicSlot, err := sb.admin.topicToUse(o, r.Topic)
+	topicSlot, err := sb.topics.ToUse(o, r.Topic)
 	if o.Refused(err) {
 		return
 	}

@@ -15,16 +15,6 @@ import (
 // In requests and answers GroupRules.PauseMs is a duration. In the state it is the end of the pause, by the delay
 // clock, so the pause ends without a record.
 
-// maxPauseMs keeps the end of a pause from overflowing.
-const maxPauseMs = math.MaxInt64 / 2
-
-// resolvePause converts the duration of a pause, if the request named one, to its end time.
-func (sb *subscriptions) resolvePause(rules *protocol.GroupRules, named uint64) {
-	if named != 0 && rules.PauseMs != 0 && rules.PauseMs != protocol.PauseForever {
-		rules.PauseMs = uint64(sb.DelayNowMs()) + min(rules.PauseMs, maxPauseMs)
-	}
-}
-
 // notePause pauses or resumes the subscriptions of a group according to its rules.
 func (sb *subscriptions) notePause(group uint32) {
 	g, ok := sb.State.Sessions.GroupByID(group)

@@ -99,12 +99,12 @@ func (ss *sessions) register(o *Request) {
 		o.Refused(o.NotCreated(protocol.NamesOfGroups, r.Group))
 		return
 	case !ok:
-		if o.Refused(ss.admin.createGroup(r.Group, protocol.GroupRules{}, 0, 0)) {
+		if o.Refused(ss.groups.Create(r.Group, protocol.GroupRules{}, 0, 0)) {
 			return
 		}
 		g, _ = ss.State.Sessions.GroupNamed(r.Group)
 		if r.Provisional {
-			ss.admin.makeProvisional(g.ID)
+			ss.groups.MakeProvisional(g.ID)
 		}
 		ss.noteFirstUse(&o.Request, "group create", "", r.Group)
 	}
@@ -155,7 +155,7 @@ func (ss *sessions) register(o *Request) {
 		ss.endSession(old.ID, cause)
 	}
 	if !r.Provisional {
-		ss.admin.makeOrdinary(g.ID)
+		ss.groups.MakeOrdinary(g.ID)
 	}
 	s := ss.startSession(g.ID, r, o.User)
 	ss.leases.reclaim(o, &s, r.ReclaimMs)

@@ -4,7 +4,6 @@ import (
 	"sync/atomic"
 
 	"github.com/leasemq/leasemq/broker/internal/leader/priority"
-	"github.com/leasemq/leasemq/broker/internal/node"
 	"github.com/leasemq/leasemq/broker/internal/request"
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/lease"
@@ -181,15 +180,11 @@ func (sb *subscriptions) open(
 	return sub, nil
 }
 
-func (sb *subscriptions) tooManyCursors() error {
-	return node.AtLimit("cursors, one for each queue and group that reads it", "cursors", sb.Limits.Cursors)
-}
-
 // subscribe appends a new subscription of a group to a topic. A start below the beginning of its queue is raised to it,
 // unless the group inherits the copies there.
 func (sb *subscriptions) subscribe(group, topicSlot uint32, filter, starts []uint64) (lease.Sub, error) {
 	if sb.State.Leases.Cursors()+len(starts) > sb.Limits.Cursors {
-		return lease.Sub{}, sb.tooManyCursors()
+		return lease.Sub{}, sb.topics.TooManyCursors()
 	}
 	if err := priority.CheckSubscription(sb.State, group, topicSlot); err != nil {
 		return lease.Sub{}, err

@@ -216,7 +216,7 @@ func (tk *ticker) runTimers(nowMs int64, first bool) (more bool) {
 	more = tk.steps.Sweep(nowMs) || more
 	tk.sessions.flushEndLog(false)
 	tk.subs.endPauses()
-	tk.endKeyPauses()
+	tk.groups.EndKeyPauses()
 	more = tk.removeLapsedAccounts() || more
 	tk.subs.endDrain(nowMs)
 	tk.recordClock()

@@ -199,7 +199,8 @@ func (qs *Queries) subscriptionBacklog(slot uint32, keysLeft *int) (f GroupFigur
 	sub := qs.State.Leases.At(slot)
 	topicSlot := qs.State.Topics.SlotOf(sub.Topic)
 	f = GroupFigures{
-		Topic: qs.State.Topics.Name(topicSlot), Leased: sub.Leased, BackingOff: sub.Waiting, Dead: uint64(qs.State.Leases.At(slot).Dead),
+		Topic: qs.State.Topics.Name(topicSlot), Leased: sub.Leased, BackingOff: sub.Waiting,
+		Dead:      uint64(qs.State.Leases.At(slot).Dead),
 		Suspended: sub.Suspended,
 	}
 	for q, queueSlot := range qs.State.Topics.QueuesOf(topicSlot) {

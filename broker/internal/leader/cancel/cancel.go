@@ -1,4 +1,5 @@
-package leader
+// Package cancel decides which jobs a request cancels or retries early, and whether its user may do that.
+package cancel
 
 import (
 	"github.com/leasemq/leasemq/broker/internal/leader/deadletter"
@@ -7,9 +8,27 @@ import (
 	"github.com/leasemq/leasemq/codec"
 	"github.com/leasemq/leasemq/internal/state/access"
 	"github.com/leasemq/leasemq/internal/storage/journal"
-	"github.com/leasemq/leasemq/lease"
 	"github.com/leasemq/leasemq/protocol"
 )
+
+// Leader is what Requests needs from the other parts of the leader.
+type Leader interface {
+	// FlushCopies is deadletter.Copier.Flush. It is called without the journal lock.
+	FlushCopies(subs func() []uint32)
+	// CancelIn cancels distinct messages of the subscription in a slot, and notifies their holders.
+	CancelIn(slot uint32, messages []codec.HeldMessage, topic string)
+	// ServePops serves the waiting pops after a worker has appended records.
+	ServePops()
+}
+
+// Requests serves CANCEL and CHANGE_OPEN.
+type Requests struct {
+	*node.Node
+	leader Leader
+}
+
+// New returns the Requests of a node.
+func New(nd *node.Node, leader Leader) *Requests { return &Requests{nd, leader} }
 
 // cancellation is what a CANCEL needs after its message was found.
 type cancellation struct {
@@ -21,9 +40,9 @@ type cancellation struct {
 	features uint64
 }
 
-// cancel decides a CANCEL. A worker searches the log for the message and then calls cancelFound.
-func (ad *admin) cancel(o *request.Request, r *protocol.CancelRequest) {
-	group, ok := ad.GroupOrAll(o, r.Group)
+// Cancel decides a CANCEL. A worker searches the log for the message and then calls cancelFound.
+func (rq *Requests) Cancel(o *request.Request, r *protocol.CancelRequest) {
+	group, ok := rq.GroupOrAll(o, r.Group)
 	if !ok {
 		return
 	}
@@ -32,17 +51,17 @@ func (ad *admin) cancel(o *request.Request, r *protocol.CancelRequest) {
 	if len(r.UniqueKey) > 0 && !request.CancelInTopic(r.Topic).HeldBy(o.User) && !o.Require(request.LookAtTopic(r.Topic)) {
 		return
 	}
-	if o.Refused(ad.Tx.Admit(cancelNeed(1))) {
+	if o.Refused(rq.Tx.Admit(cancelNeed(1))) {
 		return
 	}
 	c := &cancellation{
 		group: group, topic: r.Topic, user: o.User, login: o.Client.Login(), byGroup: byGroup,
 		features: o.Features,
 	}
-	ad.FindMessageThen(o, r.Find(), &protocol.CancelAnswer{},
+	rq.FindMessageThen(o, r.Find(), &protocol.CancelAnswer{},
 		func(id codec.MessageID, found *node.FoundMessage) (protocol.Body, error) {
-			ad.copier.Flush(func() []uint32 { return ad.State.Leases.Subs.OfTopic(found.Topic) })
-			return ad.cancelFound(id, found, c)
+			rq.leader.FlushCopies(func() []uint32 { return rq.State.Leases.Subs.OfTopic(found.Topic) })
+			return rq.cancelFound(id, found, c)
 		})
 }
 
@@ -55,19 +74,19 @@ func cancelNeed(groups int) journal.Need {
 }
 
 // cancelFound cancels a message. It uses one write, so that a refusal leaves every group unchanged. It takes the lock.
-func (ad *admin) cancelFound(id codec.MessageID, found *node.FoundMessage, c *cancellation) (protocol.Body, error) {
-	ad.Lock()
-	defer ad.Unlock()
+func (rq *Requests) cancelFound(id codec.MessageID, found *node.FoundMessage, c *cancellation) (protocol.Body, error) {
+	rq.Lock()
+	defer rq.Unlock()
 	a := &protocol.CancelAnswer{}
-	topicSlot, ok := ad.State.Topics.WithID(found.Topic)
+	topicSlot, ok := rq.State.Topics.WithID(found.Topic)
 	if found.State == protocol.MessageUnknown || !ok {
 		return a, nil
 	}
-	topic := ad.State.Topics.Name(topicSlot)
+	topic := rq.State.Topics.Name(topicSlot)
 	if c.topic != "" && c.topic != topic {
 		return a, nil
 	}
-	if _, groupReads := ad.State.Leases.Find(c.group, found.Topic); !c.byGroup || !groupReads {
+	if _, groupReads := rq.State.Leases.Find(c.group, found.Topic); !c.byGroup || !groupReads {
 		err := c.login.Check(request.CancelInTopic(topic))
 		if err != nil && !request.MaySee(c.user, protocol.NamesOfTopics, topic) {
 			return a, nil
@@ -82,13 +101,13 @@ func (ad *admin) cancelFound(id codec.MessageID, found *node.FoundMessage, c *ca
 	if found.State != protocol.MessageQueued {
 		return a, nil
 	}
-	nowMs := ad.NowMs()
+	nowMs := rq.NowMs()
 	var open []uint32 // subscriptions in which the message can be cancelled
-	for _, slot := range ad.State.Leases.Subs.OfTopic(found.Topic) {
-		if of := ad.State.Leases.At(slot).Group; c.group != 0 && of != c.group {
+	for _, slot := range rq.State.Leases.Subs.OfTopic(found.Topic) {
+		if of := rq.State.Leases.At(slot).Group; c.group != 0 && of != c.group {
 			continue
 		}
-		was := ad.StateInGroup(slot, found, nowMs, c.features)
+		was := rq.StateInGroup(slot, found, nowMs, c.features)
 		x := protocol.CancelledIn{Group: was.Group, Was: was.State}
 		if !request.MaySee(c.user, protocol.NamesOfGroups, x.Group) {
 			x.Group = request.HiddenText
@@ -99,55 +118,28 @@ func (ad *admin) cancelFound(id codec.MessageID, found *node.FoundMessage, c *ca
 		}
 		a.Groups = append(a.Groups, x)
 		if c.features&protocol.FeatureEndings != 0 {
-			a.Endings = append(a.Endings, ad.EndingInGroup(slot, found))
+			a.Endings = append(a.Endings, rq.EndingInGroup(slot, found))
 		}
 	}
 	if len(open) == 0 {
 		return a, nil
 	}
-	_, err := ad.Tx.Write(cancelNeed(len(open)), func(*journal.Tx) {
+	_, err := rq.Tx.Write(cancelNeed(len(open)), func(*journal.Tx) {
 		for _, slot := range open {
-			ad.cancelIn(slot, []codec.HeldMessage{{Queue: found.Queue, Offset: found.Offset}}, a.Topic)
+			rq.leader.CancelIn(slot, []codec.HeldMessage{{Queue: found.Queue, Offset: found.Offset}}, a.Topic)
 		}
 	})
-	ad.serveWaitingPops()
+	rq.leader.ServePops()
 	return a, err
 }
 
-// cancelIn cancels distinct messages of one subscription, whose tokens it fills in, and notifies their holders.
-func (ad *admin) cancelIn(slot uint32, messages []codec.HeldMessage, topic string) {
-	sub := ad.State.Leases.At(slot)
-	var held []*protocol.Cancelled
-	for i := range messages {
-		m := &messages[i]
-		l := ad.State.Leases.Look(slot, m.Queue, m.Offset)
-		if m.Token = l.Token; l.Progress == lease.Leased {
-			session := ad.State.Sessions.SessionAt(l.Holder).ID
-			held = append(held, &protocol.Cancelled{
-				Session: session, Token: m.Token, Queue: m.Queue, Offset: m.Offset, Topic: topic,
-			})
-		}
-	}
-	ad.shares.Cancelling(slot, messages, func() {
-		ad.Tx.Append(&codec.Discard{Sub: sub.ID, Cause: codec.DiscardCancelled, Messages: messages})
-	})
-	ad.Stats.Cancelled.Add(uint64(len(messages)))
-	for _, m := range messages { // a requeued message makes room under the limit on the unsettled messages of its queue
-		ad.subs.markActive(slot, m.Queue)
-	}
-	for _, push := range held {
-		ad.subs.leaseEnded(sub.ID, push.Queue, push.Session)
-		ad.notify(push.Session, protocol.OpCancelled, push)
-	}
-}
-
-// changeOpen decides a CHANGE_OPEN.
-func (ad *admin) changeOpen(o *request.Request, r *protocol.ChangeOpenRequest) {
-	sub, ok := ad.Subscription(o, r.Messages.Group, r.Messages.Topic)
+// ChangeOpen decides a CHANGE_OPEN.
+func (rq *Requests) ChangeOpen(o *request.Request, r *protocol.ChangeOpenRequest) {
+	sub, ok := rq.Subscription(o, r.Messages.Group, r.Messages.Topic)
 	if !ok {
 		return
 	}
-	list, answer := deadletter.SelectOpen(ad.Node, &sub, r)
+	list, answer := deadletter.SelectOpen(rq.Node, &sub, r)
 	need := cancelNeed(1)
 	if r.Change == protocol.RetryNow {
 		need = journal.Need{Disk: journal.ForState, What: "early retries"}
@@ -155,12 +147,12 @@ func (ad *admin) changeOpen(o *request.Request, r *protocol.ChangeOpenRequest) {
 	need.Bytes = o.Reserved
 	switch {
 	case len(list) == 0:
-	case o.Refused(ad.Tx.Admit(need)), o.Refused(deadletter.CheckRoomToCancel(ad.Node, &sub, list)):
+	case o.Refused(rq.Tx.Admit(need)), o.Refused(deadletter.CheckRoomToCancel(rq.Node, &sub, list)):
 		return
 	case r.Change == protocol.RetryNow:
-		ad.Tx.Append(&codec.RetryNow{Sub: sub.ID, Messages: list})
+		rq.Tx.Append(&codec.RetryNow{Sub: sub.ID, Messages: list})
 	default:
-		ad.cancelIn(sub.Slot, list, r.Messages.Topic)
+		rq.leader.CancelIn(sub.Slot, list, r.Messages.Topic)
 	}
 	o.Reply(answer)
 }

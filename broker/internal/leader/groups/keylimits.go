@@ -1,4 +1,4 @@
-package leader
+package groups
 
 import (
 	"fmt"
@@ -15,10 +15,10 @@ import (
 // maxKeyLimits is how many keys, across all groups, may have their own limits or a pause.
 const maxKeyLimits = 100_000
 
-// setKeyLimit replaces or deletes the limits and the pause of one key.
-func (ad *admin) setKeyLimit(o *request.Request, r *protocol.SetKeyLimitRequest) {
-	g, ok := ad.Group(o, r.Group)
-	if !ok || r.Delete && !ad.State.Leases.Keys.HasOwnLimit(g.ID, r.Key) { // nothing to delete
+// SetKeyLimit replaces or deletes the limits and the pause of one key.
+func (gs *Groups) SetKeyLimit(o *request.Request, r *protocol.SetKeyLimitRequest) {
+	g, ok := gs.Group(o, r.Group)
+	if !ok || r.Delete && !gs.State.Leases.Keys.HasOwnLimit(g.ID, r.Key) { // nothing to delete
 		return
 	}
 	rec := codec.KeyLimit{
@@ -27,7 +27,7 @@ func (ad *admin) setKeyLimit(o *request.Request, r *protocol.SetKeyLimitRequest)
 	if r.Delete {
 		rec.Op = codec.OpDelete
 	}
-	switch own := ad.State.Leases.Keys.OwnLimitOf(g.ID, r.Key); {
+	switch own := gs.State.Leases.Keys.OwnLimitOf(g.ID, r.Key); {
 	case r.PeriodMs != 0 && o.Version < 2:
 		o.Refuse(protocol.Invalid, 0, "the period of a key's rate needs version 2 of the protocol")
 	case own.Budget.IsSet() && !r.Delete: // the request cannot name the budget, and its record would remove it
@@ -35,32 +35,32 @@ func (ad *admin) setKeyLimit(o *request.Request, r *protocol.SetKeyLimitRequest)
 		if r.Running == 0 {
 			own.PauseEndMs = protocol.PauseForever
 		}
-		o.Refused(ad.writeKeyLimit(&g, r.Key, new(own.Record(g.ID))))
+		o.Refused(gs.writeKeyLimit(&g, r.Key, new(own.Record(g.ID))))
 	case r.PeriodMs == 0:
-		o.Refused(ad.writeKeyLimit(&g, r.Key, &rec))
+		o.Refused(gs.writeKeyLimit(&g, r.Key, &rec))
 	default:
-		o.Refused(ad.writeKeyLimit(&g, r.Key, &codec.KeyRate{PeriodMs: r.PeriodMs, KeyLimit: rec}))
+		o.Refused(gs.writeKeyLimit(&g, r.Key, &codec.KeyRate{PeriodMs: r.PeriodMs, KeyLimit: rec}))
 	}
 }
 
-// changeLimits serves CHANGE_LIMITS.
-func (ad *admin) changeLimits(o *request.Request, r *protocol.ChangeLimitsRequest) {
-	g, ok := ad.Group(o, r.Group)
+// ChangeLimits serves CHANGE_LIMITS.
+func (gs *Groups) ChangeLimits(o *request.Request, r *protocol.ChangeLimitsRequest) {
+	g, ok := gs.Group(o, r.Group)
 	if !ok {
 		return
 	}
 	if r.WholeGroup {
-		if rules := (protocol.GroupRules{PauseMs: r.PauseMs}); r.PauseMs > ad.PauseLeft(&g.Rules.GroupRules) {
-			ad.updateGroup(o, &protocol.GroupRequest{Name: r.Group, Rules: rules})
+		if rules := (protocol.GroupRules{PauseMs: r.PauseMs}); r.PauseMs > gs.PauseLeft(&g.Rules.GroupRules) {
+			gs.Update(o, &protocol.GroupRequest{Name: r.Group, Rules: rules})
 		}
 		return
 	}
-	if ad.Journal.Format() < codec.KeyOverridesFormat {
+	if gs.Journal.Format() < codec.KeyOverridesFormat {
 		o.Refuse(protocol.Unsupported, 0, "a key can have a budget, a timed pause, or a pause beside its limits, "+
 			"only when all nodes of the cluster run version 0.13 or later: upgrade them")
 		return
 	}
-	old := ad.State.Leases.Keys.OwnLimitOf(g.ID, r.Key)
+	old := gs.State.Leases.Keys.OwnLimitOf(g.ID, r.Key)
 	own := old
 	if r.SetRunning {
 		own.Running = r.Running
@@ -78,16 +78,16 @@ func (ad *admin) changeLimits(o *request.Request, r *protocol.ChangeLimitsReques
 	case protocol.PauseForever:
 		own.PauseEndMs = protocol.PauseForever
 	default:
-		own.PauseEndMs = max(own.PauseEndMs, uint64(ad.DelayNowMs())+min(r.PauseMs, maxPauseMs))
+		own.PauseEndMs = max(own.PauseEndMs, uint64(gs.DelayNowMs())+min(r.PauseMs, maxPauseMs))
 	}
 	if own != old {
-		o.Refused(ad.writeKeyLimit(&g, r.Key, new(own.Record(g.ID))))
+		o.Refused(gs.writeKeyLimit(&g, r.Key, new(own.Record(g.ID))))
 	}
 }
 
 // writeKeyLimit appends a record that changes the limits or the pause of a key, or returns a refusal.
-func (ad *admin) writeKeyLimit(g *heartbeat.Group, key string, rec codec.StateRecord) error {
-	keys := ad.State.Leases.Keys
+func (gs *Groups) writeKeyLimit(g *heartbeat.Group, key string, rec codec.StateRecord) error {
+	keys := gs.State.Leases.Keys
 	switch isNew := !keys.HasOwnLimit(g.ID, key); {
 	case isNew && g.Rules.Assigned:
 		return request.Refusal(protocol.GroupModeConflict, 0, "the group has assigned queues, which are read in "+
@@ -97,14 +97,13 @@ func (ad *admin) writeKeyLimit(g *heartbeat.Group, key string, rec codec.StateRe
 			fmt.Sprintf("%d keys have limits of their own or a pause", maxKeyLimits))
 	}
 	need := journal.Need{Bytes: node.SmallRecordBytes, Disk: journal.ForState, What: "the limits of a key"}
-	if err := ad.Tx.Admit(need); err != nil {
+	if err := gs.Tx.Admit(need); err != nil {
 		return err
 	}
 	hadKeyRules := keys.HasKeyRules(g.ID)
-	ad.Tx.Append(rec)
+	gs.Tx.Append(rec)
 	if !hadKeyRules {
-		ad.keys.FindUnkeyed(g.ID)
-		ad.keys.LearnKeys(g.ID)
+		gs.leader.KeyRulesBegun(g.ID)
 	}
 	return nil
 }
@@ -112,16 +111,16 @@ func (ad *admin) writeKeyLimit(g *heartbeat.Group, key string, rec codec.StateRe
 // keyPausesPerTick is how many timed pauses of keys one tick ends.
 const keyPausesPerTick = 512
 
-// endKeyPauses resumes the keys whose timed pause has ended. That takes a record, so that all nodes drop the state of a
+// EndKeyPauses resumes the keys whose timed pause has ended. That takes a record, so that all nodes drop the state of a
 // key at the same place in the log.
-func (tk *ticker) endKeyPauses() {
-	keys := tk.State.Leases.Keys
+func (gs *Groups) EndKeyPauses() {
+	keys := gs.State.Leases.Keys
 	if !keys.HasTimedPauses() {
 		return
 	}
-	for _, rec := range keys.EndedPauses(uint64(tk.DelayNowMs()), keyPausesPerTick) {
+	for _, rec := range keys.EndedPauses(uint64(gs.DelayNowMs()), keyPausesPerTick) {
 		need := journal.Need{Bytes: node.SmallRecordBytes + len(rec.Key), Disk: journal.ForDrops, Extra: true}
-		if !tk.TryWrite(need, func(tx *journal.Tx) { tx.Append(&rec) }) {
+		if !gs.TryWrite(need, func(tx *journal.Tx) { tx.Append(&rec) }) {
 			return
 		}
 	}
