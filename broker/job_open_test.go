@@ -334,3 +334,43 @@ func TestListOpenHidesTopicsThatTheUserMayNotRead(t *testing.T) {
 		t.Errorf("%d rows of the readable topic", len(l.rows))
 	}
 }
+
+func TestListWaitingHasTheJobsThatTheBacklogCounts(t *testing.T) {
+	r := newRig(t, nil)
+	rules := slowRetries
+	rules.Ordered = true
+	c, s := r.keyed(rules)
+	c.sendKeys("leased", "retrying", "released", "done", "", "leased", "retrying", "released", "done", "done")
+	_, receipts := c.take(s, 20)
+	c.change(s, protocol.ChangeEntry{Receipt: receipts[1], Ordinal: 1, Cause: protocol.CauseFailed})
+	for _, released := range [][]byte{receipts[2], receipts[4]} {
+		c.change(s, protocol.ChangeEntry{Receipt: released, Ordinal: 1, Cause: protocol.CausePostponed})
+	}
+	c.ack(s, receipts[3])
+	c.sendKeys("unreached")
+	list := func(request protocol.ListWaitingRequest) (offsets []uint64) {
+		request.Page = protocol.ListDeadRequest{Group: "g", Max: 2}
+		for more := true; more; {
+			var a protocol.ListOpenAnswer
+			c.ok(protocol.OpListWaiting, 0, &request, &a)
+			for i := range a.Rows {
+				offsets = append(offsets, a.Rows[i].Offset)
+			}
+			more, request.Page.From = a.More, a.Next
+		}
+		return offsets
+	}
+	r.again(func(what string) {
+		c = r.dial()
+		ready, blocked := list(protocol.ListWaitingRequest{}), list(protocol.ListWaitingRequest{Blocked: true})
+		ofKey := list(protocol.ListWaitingRequest{Blocked: true, OrderKey: "done"})
+		if !slices.Equal(ready, []uint64{2, 4, 8}) || !slices.Equal(blocked, []uint64{5, 6, 7, 9}) || !slices.Equal(ofKey, []uint64{9}) {
+			t.Errorf("%s: the offsets %v are ready, and %v blocked, of which %v have the key", what, ready, blocked, ofKey)
+		}
+		const numUnreached = 1
+		rows, _ := c.listBacklog("jobs", "g")
+		if x := rows[[2]string{"jobs", "g"}]; int(x.Ready) != len(ready)+numUnreached || int(x.ForKeys) != len(blocked) {
+			t.Errorf("%s: the backlog is %+v", what, x)
+		}
+	})
+}

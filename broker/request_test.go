@@ -176,6 +176,7 @@ func TestQueriesRefuseAnUnknownGroup(t *testing.T) {
 		protocol.OpListSessions: &protocol.ListSessionsRequest{Group: "missing", Max: 1},
 		protocol.OpListLeases:   &protocol.ListLeasesRequest{Group: "missing", Max: 1},
 		protocol.OpListDead:     &protocol.ListDeadRequest{Group: "missing", Max: 1},
+		protocol.OpListWaiting:  &protocol.ListWaitingRequest{Page: protocol.ListDeadRequest{Group: "missing", Max: 1}},
 		protocol.OpListOpen:     &protocol.ListOpenRequest{Page: protocol.ListDeadRequest{Group: "missing", Max: 1}},
 		protocol.OpListBacklog:  &protocol.ListBacklogRequest{Group: "missing"},
 		protocol.OpListKeys:     name,

@@ -109,6 +109,7 @@ func TestRightsOfEveryRequest(t *testing.T) {
 		protocol.OpSignal:        {&protocol.SignalRequest{Topic: "orders", UniqueKey: []byte("k"), Name: "ok"}, "signal topic:orders"},
 		protocol.OpShowAttempts:  {&protocol.ShowAttemptsRequest{Group: "billing", Topic: "orders"}, "look group:billing"},
 		protocol.OpListDead:      {&protocol.ListDeadRequest{Group: "billing", Max: 1}, "look group:billing"},
+		protocol.OpListWaiting:   {&protocol.ListWaitingRequest{Page: protocol.ListDeadRequest{Group: "billing", Max: 1}}, "look group:billing"},
 		protocol.OpListOpen:      {&protocol.ListOpenRequest{Page: protocol.ListDeadRequest{Group: "billing", Max: 1}}, "look group:billing"},
 		protocol.OpChangeOpen: {&protocol.ChangeOpenRequest{Change: protocol.RetryNow, Messages: protocol.DeadRequest{
 			Group: "billing", Topic: "orders", Entries: make([]protocol.DeadRef, 1),

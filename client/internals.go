@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"iter"
 	"time"
 
 	"github.com/leasemq/leasemq/client/internal/sealed"
@@ -120,6 +121,15 @@ func (c clientInternals) MatchFilter(ctx context.Context, group, topic string, t
 
 func (c clientInternals) FindJobWithSteps(ctx context.Context, op protocol.Opcode, job JobRef) (m *MessageStatus, group string, err error) {
 	return c.Owner.findJobWithSteps(ctx, op, job)
+}
+
+// WaitingMessages lists the messages of protocol.ListWaitingRequest. An empty topic or order key selects all.
+func (c clientInternals) WaitingMessages(
+	ctx context.Context, group, topic string, blocked bool, orderKey string,
+) iter.Seq2[*StoredMessage, error] {
+	p := c.Owner.jobPages(protocol.OpListWaiting, group, DeadQuery{Topic: topic, Messages: true})
+	p.blocked, p.request.OrderKey = blocked, orderKey
+	return p.messages(ctx)
 }
 
 func (c clientInternals) PollJob(ctx context.Context, job JobRef, await time.Duration) (JobView, error) {

@@ -67,8 +67,14 @@ func (c *Client) Peek(ctx context.Context, topic string, queue int, offset uint6
 // offset. Unlike Peek, it includes those that retention has kept after deleting the older part of their queue. It pages
 // like DeadLetters, and returns the same errors.
 func (c *Client) OpenMessages(ctx context.Context, group, topic string) iter.Seq2[*StoredMessage, error] {
+	return c.jobPages(protocol.OpListOpen, group, DeadQuery{Topic: topic, Messages: true}).messages(ctx)
+}
+
+// messages yields the message of each job. Each iteration starts from the first page.
+func (p *jobPages) messages(ctx context.Context) iter.Seq2[*StoredMessage, error] {
 	return func(yield func(*StoredMessage, error) bool) {
-		for x, err := range c.jobPages(protocol.OpListOpen, group, DeadQuery{Topic: topic, Messages: true}).all(ctx) {
+		pages := *p
+		for x, err := range pages.all(ctx) {
 			if err != nil {
 				yield(nil, err)
 				return
@@ -84,7 +90,8 @@ func (c *Client) OpenMessages(ctx context.Context, group, topic string) iter.Seq
 // page starts from the beginning.
 type jobPages struct {
 	c       *Client
-	op      protocol.Opcode // LIST_DEAD or LIST_OPEN
+	op      protocol.Opcode // LIST_DEAD, LIST_OPEN or LIST_WAITING
+	blocked bool            // as in protocol.ListWaitingRequest
 	q       DeadQuery
 	text    string // q.Error in lower case
 	illegal error
@@ -222,6 +229,10 @@ func (p *jobPages) ask(ctx context.Context) (*protocol.ListOpenAnswer, error) {
 			x.version3Bytes = 1
 		}
 		return answer, p.c.link.doAliased(ctx, x, answer)
+	}
+	if p.op == protocol.OpListWaiting {
+		r := &protocol.ListWaitingRequest{Page: p.request.Page, Blocked: p.blocked, OrderKey: p.request.OrderKey}
+		return answer, p.c.link.roundTripAliased(ctx, p.op, r, answer)
 	}
 	var dead protocol.ListDeadAnswer
 	if err := p.c.link.roundTripAliased(ctx, p.op, &p.request.Page, &dead); err != nil {

@@ -3589,6 +3589,37 @@ func (m *ListUsersAnswer) Decode(b []byte) error {
 }
 
 // Append appends the encoded body to dst.
+func (m *ListWaitingRequest) Append(dst []byte) []byte {
+	dst = appendShort(dst, m.Page.Group)
+	dst = appendShort(dst, m.Page.Topic)
+	dst = appendU32(dst, m.Page.From.Sub)
+	dst = appendU16(dst, m.Page.From.Queue)
+	dst = appendU64(dst, m.Page.From.Offset)
+	dst = appendU16(dst, m.Page.Max)
+	dst = appendU64(dst, m.Page.Print)
+	dst = appendBool(dst, m.Page.Bodies)
+	dst = appendBool(dst, m.Blocked)
+	dst = appendShort(dst, m.OrderKey)
+	return dst
+}
+
+// Decode decodes b, which must be exactly one body. The error is a *BodyError.
+func (m *ListWaitingRequest) Decode(b []byte) error {
+	r := reader{b: b, body: "LIST_WAITING request"}
+	r.text("group", MaxWireNameBytes, &m.Page.Group)
+	r.text("topic", MaxWireNameBytes, &m.Page.Topic)
+	m.Page.From.Sub = r.u32("mark_sub")
+	m.Page.From.Queue = r.u16("mark_queue")
+	m.Page.From.Offset = r.u64("mark_offset")
+	m.Page.Max = r.u16("max")
+	m.Page.Print = r.u64("print")
+	m.Page.Bodies = r.bool("bodies")
+	m.Blocked = r.bool("blocked")
+	r.text("order_key", MaxFieldBytes, &m.OrderKey)
+	return r.done()
+}
+
+// Append appends the encoded body to dst.
 func (m *LoginAnswer) Append(dst []byte) []byte {
 	dst = appendBool(dst, m.Done)
 	dst = appendMedium(dst, m.Data)

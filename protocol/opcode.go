@@ -112,6 +112,7 @@ const (
 	OpListTasks    Opcode = 0x79
 
 	OpListBlockedKeys Opcode = 0x7b
+	OpListWaiting     Opcode = 0x71
 	OpBook            Opcode = 0x6c
 	OpCorrectBooking  Opcode = 0x6d
 	OpChangeLimits    Opcode = 0x6b

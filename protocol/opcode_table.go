@@ -112,6 +112,7 @@ var opcodeTable = [256]opcodeRow{
 	OpReportStalled:   {name: "REPORT_STALLED", traits: ofSession | repeatable | unthrottled},
 	OpHoldKey:         {name: "HOLD_KEY", traits: writes | keepsAlive},
 	OpDeclareTasks:    {name: "DECLARE_TASKS", traits: ofSession | repeatable | unthrottled},
+	OpListWaiting:     {name: "LIST_WAITING", traits: repeatable | lookup | listAnswer | aliasesFrame},
 	OpListBlockedKeys: {name: "LIST_BLOCKED_KEYS", traits: repeatable | lookup | listAnswer},
 	OpListTasks:       {name: "LIST_TASKS", traits: repeatable | lookup | listAnswer},
 	OpListStalled:     {name: "LIST_STALLED", traits: repeatable | listAnswer},

@@ -16,6 +16,16 @@ type ListOpenRequest struct {
 	WithSeveral bool
 }
 
+// ListWaitingRequest lists the ready or the blocked messages that a group's cursors have passed. The messages from a
+// cursor on are ready too, and PEEK reads them. The answer is a ListOpenAnswer.
+//
+//wire:layout "LIST_WAITING request" snake_case Page Blocked OrderKey
+type ListWaitingRequest struct {
+	Page     ListDeadRequest // the group, the topic and the paging, as in LIST_DEAD
+	Blocked  bool            // the messages that wait for their keys, instead of the ready ones
+	OrderKey string          // only messages with this order key; empty: all
+}
+
 // OpenMessage is a row of LIST_OPEN. Its DiedMs is the end of the last attempt.
 //
 //wire:layout snake_case LeftMs DeadLetter
@@ -80,6 +90,11 @@ func (m *ListOpenRequest) Validate() error {
 		return invalid(MaxFieldBytes, "the tag or order key has %d bytes, but the limit is %d", n, MaxFieldBytes)
 	}
 	return m.Page.Validate()
+}
+
+// Validate checks names and bounds.
+func (m *ListWaitingRequest) Validate() error {
+	return (&ListOpenRequest{Page: m.Page, OrderKey: m.OrderKey}).Validate()
 }
 
 // Validate checks the change, the names and the number of entries.

@@ -29,7 +29,7 @@ func bodies() []Body {
 		&StepRequest{}, &StepAnswer{}, &ListStepsRequest{}, &ListStepsAnswer{}, &SignalRequest{}, &SignalAnswer{},
 		&ResumeJobRequest{}, &ResumeJobAnswer{},
 		&WaitRequest{}, &WaitAnswer{}, &EndWaitRequest{}, &FinishRequest{}, &OutputRequest{}, &OutputAnswer{},
-		&ListOpenRequest{}, &ListOpenAnswer{}, &ChangeOpenRequest{},
+		&ListOpenRequest{}, &ListWaitingRequest{}, &ListOpenAnswer{}, &ChangeOpenRequest{},
 		&CancelRequest{}, &CancelAnswer{}, &Cancelled{},
 		&ResetGroupRequest{}, &ResetGroupAnswer{}, &SetFilterRequest{}, &SetFilterAnswer{}, &FilterDiffers{},
 		&SubscribeRequest{}, &SubscribeAnswer{}, &StartOutcome{}, &ListFailuresAnswer{}, &FindDelayedRequest{}, &KeyQueuesAnswer{},

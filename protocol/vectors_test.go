@@ -518,6 +518,12 @@ func vectors() []vector {
 			Tags: []string{"shop.checkout"}, Awaited: []AwaitedStep{{StepWait, "approved"}}, Signals: []string{""},
 			Several: []uint16{0},
 		}).of("LISTED_TAGS").of("STEPS").of("STEP_RECOVERY").of("several steps"),
+		request("LIST_WAITING", OpListWaiting, &ListWaitingRequest{
+			Page: ListDeadRequest{Group: "tasks", Max: 100}, Blocked: true, OrderKey: "tenant-7",
+		}),
+		answer("LIST_WAITING", OpListWaiting, &ListOpenAnswer{
+			Sub: 3, Rows: []OpenMessage{{DeadLetter: DeadLetter{Topic: "tasks", Offset: 41, MessageID: vectorMessageID()}}},
+		}),
 		request("CHANGE_OPEN", OpChangeOpen, &ChangeOpenRequest{Change: RetryNow, Sub: 3, Messages: DeadRequest{
 			Group: "billing", Topic: "orders", Entries: []DeadRef{{5, 41, 5<<32 | 17}},
 		}}),

@@ -27,7 +27,7 @@ func TestEveryRequestIsAnActionOrNot(t *testing.T) {
 		protocol.OpListDelayed, protocol.OpListTopics, protocol.OpListTopicRules, protocol.OpListGroups, protocol.OpShowGroup, protocol.OpShowRules, protocol.OpListBacklog, protocol.OpStats,
 		protocol.OpListActions, protocol.OpMeasureGroup, protocol.OpShowDemand, protocol.OpListUsers, protocol.OpListKeys, protocol.OpShowTimeline, protocol.OpListTasks,
 		protocol.OpListHidden, protocol.OpListFailures, protocol.OpListMembers, protocol.OpPeekDelayed, protocol.OpFindDelayed,
-		protocol.OpListBlockedKeys, protocol.OpShowKeyQueues, protocol.OpShowShards, protocol.OpShowSources,
+		protocol.OpListWaiting, protocol.OpListBlockedKeys, protocol.OpShowKeyQueues, protocol.OpShowShards, protocol.OpShowSources,
 		protocol.OpListUniqueRules, protocol.OpListSchedules, protocol.OpWait, protocol.OpListSteps, protocol.OpShowOutbox, protocol.OpShowRights,
 		protocol.OpReadBackup, protocol.OpFollowLog, protocol.OpReadLog, protocol.OpEndBackup, protocol.OpQueryOffset, protocol.OpListOpen,
 	}

@@ -223,6 +223,7 @@ func rights() map[protocol.Opcode]func(*leader.Request) request.Right {
 		protocol.OpSetKeyLimit:     named(manage, group, func(r *protocol.SetKeyLimitRequest) string { return r.Group }),
 		protocol.OpSubscribe:       named(manage, group, func(r *protocol.SubscribeRequest) string { return r.Group }),
 		protocol.OpNoteBroadcast:   named(consume, topic, func(r *protocol.NameRequest) string { return r.Name }),
+		protocol.OpListWaiting:     named(look, group, func(r *protocol.ListWaitingRequest) string { return r.Page.Group }),
 		protocol.OpListBlockedKeys: named(look, group, func(r *protocol.ListBlockedKeysRequest) string { return r.Group }),
 		protocol.OpListKeys:        named(look, group, func(r *protocol.NameRequest) string { return r.Name }),
 

@@ -47,6 +47,21 @@ const (
 	jobStates // the number of states
 )
 
+// stateOfOpen returns the state of the open message that l describes.
+func stateOfOpen(leases *lease.Table, subSlot uint32, q uint16, offset uint64, l *lease.Look, nowMs int64) jobState {
+	switch {
+	case l.Progress == lease.Leased:
+		return jobLeased
+	case l.Suspended:
+		return jobSuspended
+	case l.IsRetrying(nowMs):
+		return jobRetrying
+	case leases.WaitsForKey(subSlot, q, offset):
+		return jobBlocked
+	}
+	return jobReady
+}
+
 type censusCount struct {
 	jobs   [jobStates]uint32
 	sample state.MessageName // a job of the task
@@ -172,16 +187,8 @@ func (w *censusWalk) collectQueue(part protocol.CensusParts, sub *lease.Sub, q u
 		if !mayLookAt(offset) {
 			return false
 		}
-		switch l := leases.Look(sub.Slot, q, offset); {
-		case !l.IsOpen() || l.Progress == lease.Leased:
-		case l.Suspended:
-			add(offset, jobSuspended, false)
-		case l.IsRetrying(nowMs):
-			add(offset, jobRetrying, false)
-		case pos.ByKey && leases.WaitsForKey(sub.Slot, q, offset):
-			add(offset, jobBlocked, false)
-		default:
-			add(offset, jobReady, l.Progress == lease.NotReached)
+		if l := leases.Look(sub.Slot, q, offset); l.IsOpen() && l.Progress != lease.Leased {
+			add(offset, stateOfOpen(leases, sub.Slot, q, offset, &l, nowMs), l.Progress == lease.NotReached)
 		}
 		return true
 	}

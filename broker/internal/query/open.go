@@ -16,11 +16,13 @@ import (
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// openPage builds one answer to LIST_OPEN. Under the lock it collects the open messages among at most deadSlice. A
-// worker then reads their tags and order keys from the queue index, and the details of those that match from the log.
+// openPage builds one answer to LIST_OPEN or LIST_WAITING. Under the lock it collects the open messages among at most
+// deadSlice. A worker then reads their tags and order keys from the queue index, and the details of those that match
+// from the log.
 type openPage struct {
 	qs     *Queries
 	r      *protocol.ListOpenRequest
+	only   *jobState // for LIST_WAITING, jobReady or jobBlocked
 	answer protocol.ListOpenAnswer
 	rows   []openRow
 	filter []uint64 // tag hashes of the subscription
@@ -53,6 +55,19 @@ func (qs *Queries) listOpen(o *request.Request, r *protocol.ListOpenRequest) {
 		o.Refuse(protocol.Invalid, 0, "the field with several needs version 3 of the protocol")
 		return
 	}
+	qs.answerOpen(o, r, nil)
+}
+
+// listWaiting answers with a page of the ready or the blocked messages that a group's cursors have passed.
+func (qs *Queries) listWaiting(o *request.Request, r *protocol.ListWaitingRequest) {
+	only := jobReady
+	if r.Blocked {
+		only = jobBlocked
+	}
+	qs.answerOpen(o, &protocol.ListOpenRequest{Page: r.Page, OrderKey: r.OrderKey}, &only)
+}
+
+func (qs *Queries) answerOpen(o *request.Request, r *protocol.ListOpenRequest, only *jobState) {
 	subs, ok := qs.listedSubscriptions(o, &r.Page)
 	if !ok {
 		return
@@ -65,7 +80,7 @@ func (qs *Queries) listOpen(o *request.Request, r *protocol.ListOpenRequest) {
 			}
 		}
 	}
-	p := &openPage{qs: qs, r: r, left: deadSlice, withReasons: o.Features&protocol.FeatureTasks != 0}
+	p := &openPage{qs: qs, r: r, only: only, left: deadSlice, withReasons: o.Features&protocol.FeatureTasks != 0}
 	p.answer.Position = qs.Log.Appended()
 	p.collect(subs)
 	reader := qs.pageReader(o, &r.Page)
@@ -97,28 +112,36 @@ func (p *openPage) collectQueue(sub *lease.Sub, at protocol.DeadMark) {
 	qs, q, nowMs := p.qs, at.Queue, p.qs.NowMs()
 	leases := qs.State.Leases
 	pos := leases.Position(sub.Slot, q)
-	if p.r.Retrying && pos.Waiting == 0 || p.r.Suspended && pos.Suspended == 0 {
+	if p.r.Retrying && pos.Waiting == 0 || p.r.Suspended && pos.Suspended == 0 || p.only != nil && !mayHave(&pos, *p.only) {
 		return
 	}
 	requeuedOnly := p.r.Retrying || p.r.Suspended
-	allMatch := requeuedOnly && p.r.Tag == "" && p.r.OrderKey == "" // so there is no use in more rows than a page has
+	// If all rows match, there is no use in more than a page has.
+	allMatch := (requeuedOnly || p.only != nil) && p.r.Tag == "" && p.r.OrderKey == ""
 	add := func(offset uint64) bool {
 		if p.left--; p.left < 0 || allMatch && len(p.rows) == int(p.r.Page.Max) {
 			p.answer.More, p.answer.Next = true, protocol.DeadMark{Sub: sub.ID, Queue: q, Offset: offset}
 			return false
 		}
-		if l := leases.Look(sub.Slot, q, offset); l.IsOpen() && (!p.r.Retrying || l.AwaitsRetry(nowMs)) && (!p.r.Suspended || l.Suspended) {
+		l := leases.Look(sub.Slot, q, offset)
+		if l.IsOpen() && (!p.r.Retrying || l.AwaitsRetry(nowMs)) && (!p.r.Suspended || l.Suspended) &&
+			(p.only == nil || *p.only == stateOfOpen(leases, sub.Slot, q, offset, &l, nowMs)) {
 			p.addRow(sub, q, offset, &l, nowMs)
 		}
 		return true
 	}
 	leases.UnsettledBetween(sub.Slot, q, at.Offset, pos.Next, add)
-	if p.answer.More || requeuedOnly && pos.Ahead == 0 {
+	if p.answer.More || p.only != nil || requeuedOnly && pos.Ahead == 0 {
 		return
 	}
 	end := qs.State.Topics.Queue(qs.State.Topics.SlotOfQueue(sub.Topic, q)).Next
 	for offset := max(at.Offset, pos.Next); offset < end && add(offset); offset++ {
 	}
+}
+
+// mayHave reports whether a queue can have ready or blocked messages that its cursor has passed.
+func mayHave(pos *lease.Position, s jobState) bool {
+	return s == jobReady && pos.Ready+pos.Aside+pos.KeysReady > 0 || s == jobBlocked && pos.Parked+pos.Returned > 0
 }
 
 // addRow adds an open message, unless the request asks for another kind of error.

@@ -92,6 +92,7 @@ func (qs *Queries) Handlers() map[protocol.Opcode]request.Handler {
 		protocol.OpListSchedules:   alone(request.Handle(qs.listSchedules)),
 		protocol.OpListDead:        alone(request.Handle(qs.listDead)),
 		protocol.OpListOpen:        alone(request.Handle(qs.listOpen)),
+		protocol.OpListWaiting:     alone(request.Handle(qs.listWaiting)),
 		protocol.OpShowGroup:       alone(request.Handle(qs.showGroup)),
 		protocol.OpListBacklog:     alone(request.Handle(qs.listBacklog)),
 		protocol.OpMeasureGroup:    alone(request.Handle(qs.measureGroup)),
