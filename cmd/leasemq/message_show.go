@@ -400,7 +400,7 @@ func showStep(w io.Writer, name string, s *client.Step, value string) {
 		id = s.ID.String()
 	}
 	if value == "" {
-		if value = escaped(strings.ToValidUTF8(string(s.Value), "\uFFFD")); len(s.Value) < s.ValueBytes {
+		if value = escaped(summary.StepValueText(s)); len(s.Value) < s.ValueBytes {
 			value += fmt.Sprintf(" ... (%d bytes)", s.ValueBytes)
 		}
 	}

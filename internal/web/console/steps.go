@@ -167,7 +167,7 @@ func stepRowOf(s *client.Step, now time.Time) stepRow {
 		Step: s.Name, Key: s.Key, Kind: s.Kind.String(), State: summary.StepStateName(s),
 		Failed: s.Uncaught || slices.Contains(failedStates, s.State), Open: s.State == client.StepOpen, Unread: s.Unread,
 		Unhandled: s.Uncaught || s.State == client.StepFailed && !summary.IsRetrying(s) || s.State == client.StepLost,
-		Value:     strings.ToValidUTF8(string(s.Value), "\uFFFD"), Added: s.AddedAt.UTC(), DurationS: s.Duration.Seconds(), LeftS: s.Left.Seconds(),
+		Value:     summary.StepValueText(s), Added: s.AddedAt.UTC(), DurationS: s.Duration.Seconds(), LeftS: s.Left.Seconds(),
 		Began: summary.StepBegan(s).UTC(), TookS: -1, Tries: summary.TriesOf(s),
 	}
 	switch {
