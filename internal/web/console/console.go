@@ -140,6 +140,8 @@ var questions = map[string]answerer{
 	"result":   resultFile,
 	"blocked":  ofGroup(func(b *client.Backlog) uint64 { return b.ForKeys }, blocked),
 
+	"blocked-jobs": ofGroup(func(b *client.Backlog) uint64 { return b.ForKeys }, blockedJobs),
+
 	"suspended":  ofGroup(func(b *client.Backlog) uint64 { return b.Suspended }, suspended),
 	"step-value": stepValue,
 	"forgotten":  forgottenSteps,

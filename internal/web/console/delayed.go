@@ -110,9 +110,6 @@ func delayed(ctx context.Context, broker *client.Client, q url.Values) (any, err
 	if err != nil {
 		return nil, err
 	}
-	if query.id != "" {
-		return delayedByID(ctx, broker, query.id)
-	}
 	backlog, err := broker.Backlog(ctx, client.BacklogFilter{})
 	if err != nil {
 		return nil, err
@@ -122,6 +119,9 @@ func delayed(ctx context.Context, broker *client.Client, q url.Values) (any, err
 		if x := &backlog[i]; x.Delayed > 0 || x.Topic == q.Get("topic") {
 			n[x.Topic] = count(x.Delayed) // the same in every row of the topic
 		}
+	}
+	if query.id != "" {
+		return delayedByID(ctx, broker, query.id, n)
 	}
 	topic, topics := choices(n, q.Get("topic"))
 	if topic == "" {
@@ -140,7 +140,7 @@ func delayed(ctx context.Context, broker *client.Client, q url.Values) (any, err
 	}
 	if _, err := parseMessageName(strings.TrimSpace(text)); len(rows) == 0 && err == nil {
 		// The message may be in another topic, or no longer delayed.
-		if found, err := delayedByID(ctx, broker, strings.TrimSpace(text)); err == nil {
+		if found, err := delayedByID(ctx, broker, strings.TrimSpace(text), n); err == nil {
 			return found, nil
 		}
 	}
@@ -175,8 +175,8 @@ func nextDelayed(
 	}
 }
 
-// delayedByID finds a message by its message ID or its delayed ID.
-func delayedByID(ctx context.Context, broker *client.Client, text string) (any, error) {
+// delayedByID finds a message by its message ID or its delayed ID. n has the number of delayed messages by topic.
+func delayedByID(ctx context.Context, broker *client.Client, text string, n map[string]count) (any, error) {
 	name, err := client.ParseDelayedID(text)
 	var m *client.MessageStatus
 	if err == nil {
@@ -198,8 +198,9 @@ func delayedByID(ctx context.Context, broker *client.Client, text string) (any, 
 		chosen.Rows = append(chosen.Rows, row)
 	}
 	chosen.Found = len(chosen.Rows)
+	_, topics := choices(n, m.Topic)
 	return map[string]any{
-		"topic": m.Topic, "choices": firstOf([]choice{{m.Topic, 1}}, 1), "pending": count(len(chosen.Rows)),
+		"topic": m.Topic, "choices": topics, "pending": n[m.Topic],
 		"state": m.State, "id": m.ID.String(), "list": chosen,
 	}, nil
 }

@@ -48,14 +48,10 @@ var (
 		fields: []string{"error", "key", "task", "tag", "topic", "id", "died"},
 	}
 	retryingJobs = &failedJobs{
-		list: summary.RetryingJobs, total: requeued,
+		list: summary.RetryingJobs, total: summary.Retrying,
 		fields: []string{"error", "key", "task", "tag", "topic", "id", "failed"},
 	}
 )
-
-// requeued counts the jobs that were delivered before and are not leased. It is an upper bound of the retrying jobs
-// that a list shows, which include those whose back-off has passed.
-func requeued(b *client.Backlog) uint64 { return b.Waiting - b.Suspended }
 
 // nextAt returns the time of a next attempt, or the zero time for a dead letter.
 func (of *failedJobs) nextAt(in time.Duration) time.Time {
@@ -192,7 +188,8 @@ func (of *failedJobs) kinds(
 	}
 	kinds, err := choose(rows, orderOf(q))
 	kinds.Fields = of.fields
-	total, whole := of.total(sum), time.Since(began) <= lookTime
+	// The list of retrying jobs also has those whose back-off has passed, which the backlog counts as ready.
+	total, whole := max(of.total(sum), looked), time.Since(began) <= lookTime
 	kinds.More, kinds.Partial = unlisted > 0, !whole
 	if query.Filter != nil {
 		kinds.By = bySearch

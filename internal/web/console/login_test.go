@@ -126,7 +126,7 @@ func TestPagesOfAUserWithFewRights(t *testing.T) {
 	clerk.logIn("clerk", "cl3rk", http.StatusOK)
 	for _, path := range []string{
 		"groups", "group?group=cards", "failed?group=cards", "letters?group=cards", "leases?group=cards", "sessions?group=cards", "ready?group=cards",
-		"delayed?topic=payments", "topics", "stored?topic=payments", "message?id=" + w.Failed[0].String(), "body?id=" + w.Failed[0].String(),
+		"blocked-jobs?group=cards", "delayed?topic=payments", "topics", "stored?topic=payments", "message?id=" + w.Failed[0].String(), "body?id=" + w.Failed[0].String(),
 	} {
 		clerk.get(path, http.StatusOK)
 	}

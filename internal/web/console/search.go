@@ -203,7 +203,7 @@ func keyMatches(ctx context.Context, broker *client.Client, q url.Values) (rows 
 	query := jobsearch.Query{Topic: q.Get("topic"), Keys: []string{key}}
 	searched, err := findMatches(ctx, broker, query, timeOfSearch(q), func(m *client.MessageStatus) {
 		if stored := storedMessage(ctx, broker, m); stored != nil {
-			rows = append(rows, storedRowOf(m.Topic, m.Queue, stored))
+			rows = append(rows, storedRowOf(stored))
 		}
 	}, nil)
 	return rows, &searched, err

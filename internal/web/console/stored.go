@@ -3,7 +3,7 @@ package console
 import (
 	"cmp"
 	"context"
-	"errors"
+	"iter"
 	"math"
 	"net/url"
 	"slices"
@@ -12,12 +12,11 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/jobsearch"
-	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
 
-// This file lists messages as they stand in their queues: those of a topic, and those that a group gets next. The broker
-// has no index of them, so a list shows a few of each queue, and reads all only for a filter or an order.
+// This file lists messages as they stand in their queues. The broker has no index of them, so a list shows a few of each
+// queue, and reads all only for a filter or an order.
 
 type storedRow struct {
 	ID     string    `json:"id"`
@@ -28,6 +27,7 @@ type storedRow struct {
 	Key    string    `json:"key"`
 	Tag    string    `json:"tag"`
 
+	OrderKey string `json:"order_key" filter:"no"`
 	Priority string `json:"priority"`
 }
 
@@ -43,21 +43,21 @@ const (
 
 // queueRange is the offsets [from, to) of a queue.
 type queueRange struct {
+	topic    string
 	queue    int
 	from, to uint64
 }
 
-// topicScan reads ranges of a topic's queues, and counts the messages that are damaged.
+// topicScan reads ranges of queues, and counts the messages that are damaged.
 type topicScan struct {
 	broker      *client.Client
-	topic       string
 	ranges      []queueRange // what is left to read
 	newestFirst bool
 	unreadable  count
 }
 
-// readSome visits up to n further messages of one range.
-func (s *topicScan) readSome(ctx context.Context, r *queueRange, n uint64, visit func(storedRow, *client.StoredMessage)) error {
+// readSome visits up to n further messages of one range, until visit returns false.
+func (s *topicScan) readSome(ctx context.Context, r *queueRange, n uint64, visit func(*client.StoredMessage) bool) error {
 	n = min(n, r.to-r.from)
 	from := r.from
 	if s.newestFirst {
@@ -67,12 +67,9 @@ func (s *topicScan) readSome(ctx context.Context, r *queueRange, n uint64, visit
 		r.from += n
 	}
 	peek := func(ctx context.Context, offset uint64, size int) (*client.Peeked, error) {
-		return s.broker.Peek(ctx, s.topic, r.queue, offset, size)
+		return s.broker.Peek(ctx, r.topic, r.queue, offset, size)
 	}
-	unreadable, err := jobsearch.Scan(ctx, peek, from, from+n, func(m *client.StoredMessage) bool {
-		visit(storedRowOf(s.topic, r.queue, m), m)
-		return true
-	})
+	unreadable, err := jobsearch.Scan(ctx, peek, from, from+n, visit)
 	s.unreadable += count(unreadable)
 	return err
 }
@@ -83,38 +80,75 @@ func (s *topicScan) isOver() bool {
 	return len(s.ranges) == 0
 }
 
-// sample returns shownOfQueue messages of each of the first maxLookedQueues queues that have any.
-func (s *topicScan) sample(ctx context.Context) (rows []storedRow, err error) {
+// sample returns up to n messages of each of the first maxLookedQueues queues that have any.
+func (s *topicScan) sample(ctx context.Context, n uint64) (rows []storedRow, err error) {
 	for i := 0; i < min(len(s.ranges), maxLookedQueues) && err == nil; i++ {
-		err = s.readSome(ctx, &s.ranges[i], shownOfQueue, func(row storedRow, _ *client.StoredMessage) { rows = append(rows, row) })
+		err = s.readSome(ctx, &s.ranges[i], n, func(m *client.StoredMessage) bool {
+			rows = append(rows, storedRowOf(m))
+			return true
+		})
 	}
 	return rows, err
 }
 
-// choose is chooseJobs for all messages of the ranges. The queues take turns, in case there is no time for all.
-func (s *topicScan) choose(ctx context.Context, q url.Values) (list[storedRow], error) {
-	chosen, err := newListBuilder[storedRow](withOrder(q, "sent", s.newestFirst))
+// messageSource lists messages. It must stop with an error when its context ends.
+type messageSource func(context.Context) iter.Seq2[*client.StoredMessage, error]
+
+// all lists the messages of the ranges. The queues take turns, in case there is no time for all.
+func (s *topicScan) all(ctx context.Context) iter.Seq2[*client.StoredMessage, error] {
+	return func(yield func(*client.StoredMessage, error) bool) {
+		for turn, more := 0, true; more && !s.isOver(); turn++ {
+			err := s.readSome(ctx, &s.ranges[turn%len(s.ranges)], protocol.MaxPeekMessages, func(m *client.StoredMessage) bool {
+				more = yield(m, nil)
+				return more
+			})
+			if err != nil && more {
+				yield(nil, err)
+				return
+			}
+		}
+	}
+}
+
+// readSources visits the messages of all sources until visit returns false. partial reports that lookTime has passed.
+func readSources(
+	ctx context.Context, visit func(*client.StoredMessage) bool, sources ...messageSource,
+) (partial bool, err error) {
+	within, cancel := context.WithTimeout(ctx, lookTime)
+	defer cancel()
+	for _, source := range sources {
+		for m, err := range source(within) {
+			if err != nil && within.Err() != nil && ctx.Err() == nil {
+				return true, nil
+			}
+			if err != nil || !visit(m) {
+				return false, err
+			}
+		}
+	}
+	return false, nil
+}
+
+// chooseStored is chooseJobs for all messages of the sources.
+func chooseStored(ctx context.Context, q url.Values, sources ...messageSource) (list[storedRow], error) {
+	chosen, err := newListBuilder[storedRow](q)
 	if err != nil {
 		return list[storedRow]{}, err
 	}
-	found, terms := newSearchBuilder[storedRow](withOrder(q, "sent", s.newestFirst), chosen.chosen.Fields)
-	visit := func(row storedRow, m *client.StoredMessage) {
-		if chosen.fits(&row) {
+	found, terms := newSearchBuilder[storedRow](q, chosen.chosen.Fields)
+	partial, err := readSources(ctx, func(m *client.StoredMessage) bool {
+		if row := storedRowOf(m); chosen.fits(&row) {
 			chosen.add(row)
 		} else if chosen.chosen.Found == 0 && terms != nil && found.fits(&row) && terms.Selects(m, row.Key) {
 			found.add(row)
 		}
-	}
-	for began, turn := time.Now(), 0; !s.isOver() && time.Since(began) <= lookTime; turn++ {
-		if err := s.readSome(ctx, &s.ranges[turn%len(s.ranges)], protocol.MaxPeekMessages, visit); err != nil {
-			return list[storedRow]{}, err
-		}
-	}
+		return true
+	}, sources...)
 	if chosen.chosen.Found == 0 && terms != nil {
 		chosen = found
 	}
-	chosen.chosen.Partial = !s.isOver()
-	return chosen.list(), nil
+	chosen.chosen.Partial = partial
+	return chosen.list(), err
 }
 
 // stored lists the messages of a topic, newest first, without consuming them.
@@ -127,14 +161,14 @@ func stored(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 	if !found {
 		return nil, client.ErrTopicNotFound
 	}
-	scan := topicScan{broker: broker, topic: topics[i].Name, newestFirst: true}
+	topic, scan := topics[i].Name, topicScan{broker: broker, newestFirst: true}
 	for queue := range int(topics[i].Queues) {
-		ends, err := broker.Peek(ctx, scan.topic, queue, math.MaxUint64, 1)
+		ends, err := broker.Peek(ctx, topic, queue, math.MaxUint64, 1)
 		if err != nil {
 			return nil, err
 		}
 		if ends.Begin < ends.End {
-			scan.ranges = append(scan.ranges, queueRange{queue, ends.Begin, ends.End})
+			scan.ranges = append(scan.ranges, queueRange{topic, queue, ends.Begin, ends.End})
 		}
 	}
 	rows, searched, err := keyMatches(ctx, broker, q)
@@ -144,111 +178,31 @@ func stored(ctx context.Context, broker *client.Client, q url.Values) (any, erro
 	case searched != nil:
 		chosen, err = chooseJobs(ctx, broker, eachOf(rows), withOrder(q, "sent", true))
 	case isPlain(q):
-		if rows, err = scan.sample(ctx); err == nil {
+		if rows, err = scan.sample(ctx, shownOfQueue); err == nil {
 			chosen, err = choose(rows, withOrder(q, "sent", true))
 			chosen.More = !scan.isOver()
 		}
 	default:
-		chosen, err = scan.choose(ctx, q)
+		chosen, err = chooseStored(ctx, withOrder(q, "sent", true), scan.all)
 	}
 	if err != nil {
 		return nil, err
 	}
-	delayed, err := admin.CountDelayed(ctx, broker, scan.topic)
+	delayed, err := admin.CountDelayed(ctx, broker, topic)
 	if err != nil {
 		return nil, err
 	}
-	unique, err := uniqueRulesOf(ctx, broker, scan.topic)
+	unique, err := uniqueRulesOf(ctx, broker, topic)
 	return map[string]any{
 		"list": chosen, "searched": searched, "unreadable": scan.unreadable, "delayed": count(delayed), "unique": unique,
 	}, err
 }
 
-func storedRowOf(topic string, queue int, m *client.StoredMessage) storedRow {
-	row := storedRow{ID: m.ID.String(), Topic: topic, Queue: queue, Offset: count(m.Offset), Sent: m.BornAt.UTC()}
+func storedRowOf(m *client.StoredMessage) storedRow {
+	row := storedRow{ID: m.ID.String(), Topic: m.Topic, Queue: m.Queue, Offset: count(m.Offset), Sent: m.BornAt.UTC()}
 	row.Priority = m.Priority().String()
 	if m.Err() == nil {
-		row.Key, row.Tag = m.Key(), m.Tag()
+		row.Key, row.Tag, row.OrderKey = m.Key(), m.Tag(), m.OrderKey()
 	}
 	return row
-}
-
-// ready lists the messages of a topic that a group gets next: the undelivered ones of each queue.
-func ready(ctx context.Context, broker *client.Client, group string, q url.Values) (map[string]any, error) {
-	backlog, err := broker.Backlog(ctx, client.BacklogFilter{Group: group})
-	if err != nil {
-		return nil, err
-	}
-	n, suspended := map[string]count{}, map[string]count{}
-	for i := range backlog {
-		n[backlog[i].Topic], suspended[backlog[i].Topic] = count(backlog[i].Ready), count(backlog[i].Suspended)
-	}
-	topic, topics := choices(n, q.Get("topic"))
-	scan, waiting := topicScan{broker: broker, topic: topic}, count(0)
-	var keys []backlogRow
-	if topic != "" {
-		info, err := plumbing.ShowGroup(ctx, broker, group)
-		if err != nil {
-			return nil, err
-		}
-		if keys, err = largestBacklogs(ctx, broker, info); err != nil {
-			return nil, err
-		}
-		for _, c := range info.Cursors {
-			if c.Topic != topic {
-				continue
-			}
-			if waiting += count(c.Waiting); c.Next < c.End {
-				scan.ranges = append(scan.ranges, queueRange{int(c.Queue), c.Next, c.End})
-			}
-		}
-	}
-	chosen, err := chooseReady(ctx, &scan, q)
-	if err != nil {
-		return nil, err
-	}
-	numChosen := len(chosen.Rows)
-	chosen.Rows, err = waitingOf(ctx, broker, group, chosen.Rows)
-	chosen.Found -= numChosen - len(chosen.Rows)
-	return map[string]any{
-		"topic": topic, "topics": topics, "ready": n[topic], "later": waiting - min(waiting, suspended[topic]), "list": chosen, "keys": keys,
-		"unreadable": scan.unreadable,
-	}, err
-}
-
-func chooseReady(ctx context.Context, scan *topicScan, q url.Values) (list[storedRow], error) {
-	if !isPlain(q) {
-		return scan.choose(ctx, q)
-	}
-	rows, err := scan.sample(ctx)
-	if err != nil {
-		return list[storedRow]{}, err
-	}
-	slices.SortStableFunc(rows, func(a, b storedRow) int { return cmp.Or(a.rank()-b.rank(), a.Sent.Compare(b.Sent)) })
-	chosen, err := choose(rows, nil)
-	chosen.More = !scan.isOver()
-	return chosen, err
-}
-
-// waitingOf returns the rows that the group will still receive. It omits cancelled messages and those that the tag
-// filter skips.
-func waitingOf(ctx context.Context, broker *client.Client, group string, rows []storedRow) ([]storedRow, error) {
-	waiting := []storedRow{}
-	for _, row := range rows {
-		id, err := client.ParseMessageID(row.ID)
-		if err != nil {
-			return nil, err
-		}
-		m, err := broker.FindJob(ctx, client.JobRef{ID: id})
-		if errors.Is(err, client.ErrMessageNotFound) {
-			continue
-		}
-		if err != nil {
-			return nil, err
-		}
-		if slices.ContainsFunc(m.Groups, func(g client.JobStatus) bool { return g.Group == group && g.State == client.JobWaiting }) {
-			waiting = append(waiting, row)
-		}
-	}
-	return waiting, nil
 }

@@ -64,3 +64,30 @@ func TestFilterOfDelayedMessagesFindsTheShownID(t *testing.T) {
 		}
 	}
 }
+
+func TestFilterByIDKeepsTheTotalsOfDelayedMessages(t *testing.T) {
+	w := startWork(t)
+	send(w, client.Message{Topic: "payments", Delay: time.Hour})
+	send(w, client.Message{Topic: "mails", Delay: time.Hour})
+	b := openTab(t, w.URL)
+	b.show("delayed?q=id:" + w.Later.ID.String())
+	const want = "Delayed: 2 messages of payments, payments (2)mails (1)"
+	if got := eval[string](b, `title.textContent + ", " + choice.textContent`); got != want {
+		t.Errorf("the page says %q, want %q", got, want)
+	}
+}
+
+func TestJobThatIsRescheduledBeyondThePageIsNotStruckOut(t *testing.T) {
+	w := startWork(t)
+	batch := slices.Repeat([]*client.Message{{Delay: 48 * time.Hour}}, numLong)
+	if _, err := w.Client.Producer(client.ProducerOptions{}).SendBatch(t.Context(), "payments", batch); err != nil {
+		t.Fatal(err)
+	}
+	b := openTab(t, w.URL)
+	b.show("delayed?topic=payments")
+	b.press("td", "Reschedule")
+	b.until(`document.activeElement.matches("dialog input")`)
+	b.keys("5d\r")
+	b.until(`document.querySelector(".release")`)
+	b.wantFirst("due", "in 5 days")
+}

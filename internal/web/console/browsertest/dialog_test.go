@@ -97,3 +97,20 @@ func TestFenceSaysThatTheWorkerExits(t *testing.T) {
 	b.press("td", "Fence")
 	b.shows("leasemq work exits")
 }
+
+func TestArrowKeysGoOnChoosing(t *testing.T) {
+	w := startWork(t)
+	w.FailTasks("mail", []string{"a", "b"}, true)
+	w.FailTasks("stock", []string{"a"}, true)
+	b := openTab(t, w.URL)
+	b.show("failed")
+	b.do(`document.querySelector("#choice select").focus()`)
+	for _, group := range []string{"mail", "stock"} {
+		b.keys(kb.ArrowDown)
+		b.shows(" of " + group)
+		b.refresh()
+		if !eval[bool](b, `document.activeElement.matches("#choice select")`) {
+			t.Fatalf("at %s, the focus has left the menu", group)
+		}
+	}
+}

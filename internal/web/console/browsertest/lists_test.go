@@ -77,7 +77,7 @@ func TestFilterAndOrderCoverTheWholeList(t *testing.T) {
 	}
 	b := openTab(t, w.URL)
 	for page, cut := range map[string]string{
-		"leases?group=long": "200 of 230", "ready?group=cards&topic=long": "10 of more than 10", "topics?topic=long": "10 of more than 10",
+		"leases?group=long": "200 of 230", "ready?group=cards&topic=long": "200 of 230", "topics?topic=long": "10 of more than 10",
 	} {
 		for query, want := range map[string]string{"&sort=key&down=1": "job-229", "&q=job-215": "job-215", "&q=n:115": "job-115"} {
 			b.show(page + query)

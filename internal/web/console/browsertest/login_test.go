@@ -156,8 +156,8 @@ func TestLogoutForgetsTheFilterAndTheSearch(t *testing.T) {
 
 	b.logIn("guest", "gu3st")
 	b.shows("log out guest")
-	b.do("history.back()")
-	b.shows("no such account")
+	b.do("window.old = true; history.back()")
+	b.until(`!window.old && document.title.startsWith("Overview")`)
 	if traces := eval[string](b, "location.href + filter.value"); strings.Contains(traces, "elmstreet") {
 		t.Errorf("Back leads to the filter of the previous user: %s", traces)
 	}

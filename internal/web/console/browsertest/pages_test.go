@@ -67,7 +67,7 @@ func TestResetOfAGroup(t *testing.T) {
 	b.shows("cards was reset to latest")
 	b.shows("group reset")
 	b.open("ready?group=cards")
-	b.shows("no new message is ready")
+	b.shows("no message is ready")
 }
 
 // The browser reports the closing of a dialog later, so a fast broker can let the next question open first.
@@ -97,5 +97,5 @@ func TestCancelledMessage(t *testing.T) {
 	b.shows("message cancel")
 	b.shows("console, browser at 127.0.0.1")
 	b.open("ready?group=cards")
-	b.shows("no new message is ready")
+	b.shows("no message is ready")
 }

@@ -67,13 +67,13 @@ func TestWideRowsFitALaptop(t *testing.T) {
 	}
 	b := openTab(t, w.URL)
 	for _, address := range []string{"schedules", "delayed"} {
-		for _, width := range []int64{1024, 1341, 1920} {
+		for _, width := range []int64{970, 1000, 1341, 1920} {
 			b.resize(width, 700)
 			b.show(address)
 			hidden := eval[[]string](b, `[...document.querySelectorAll("td.actions button")].filter((x) =>
 				x.getBoundingClientRect().right > x.closest(".scroll").getBoundingClientRect().right).map((x) => x.textContent)`)
 			beyond := eval[int](b, `((frame) => frame.scrollWidth - frame.clientWidth)(document.querySelector(".scroll"))`)
-			if len(hidden) > 0 || width > 1024 && beyond > 0 {
+			if len(hidden) > 0 || beyond > 0 {
 				t.Errorf("%s at a width of %d: %d pixels and the buttons %q are out of sight", address, width, beyond, hidden)
 			}
 		}

@@ -3,7 +3,7 @@
 import { el, setClock } from "./show.js";
 import { renew } from "./place.js";
 import { watchLeader } from "./leader.js";
-import { askLogin, checkUser } from "./login.js";
+import { askLogin, checkUser, explainLogin } from "./login.js";
 import { say, unsay } from "./notice.js";
 
 const dialog = document.getElementById("dialog");
@@ -11,8 +11,8 @@ const dialog = document.getElementById("dialog");
 const patienceMs = 60_000; // longer than the console works on a request
 const slowMs = 2000;
 
-export function ask(path, query = {}) {
-  return request(`api/${path}?${new URLSearchParams(query)}`, {}, "the broker does not answer");
+export function ask(path, query = {}, signal = undefined) {
+  return request(`api/${path}?${new URLSearchParams(query)}`, { signal }, "the broker does not answer");
 }
 
 const acting = new Map(); // the actions without an answer yet
@@ -34,9 +34,29 @@ export function act(path, query, waiting = "waiting for the broker ...") {
 
 async function request(url, options, unanswered) {
   try {
-    return await answer(await fetch(url, { ...options, signal: AbortSignal.timeout(patienceMs) }));
+    const signal = AbortSignal.any([AbortSignal.timeout(patienceMs), options.signal].filter(Boolean));
+    const response = await fetch(url, { ...options, signal });
+    if (response.status === 401 && options.method === "POST") throw loginHasEnded(response);
+    return await answer(response);
   } catch (error) {
     throw error.status ? error : new Error(unanswered);
+  }
+}
+
+// loginHasEnded returns the error of an action that needs a login. Its caller reports it and refreshes the page, which
+// brings the form. The response names a user only if the console has passed the action on to the broker.
+function loginHasEnded(response) {
+  const text = response.headers.has("X-Leasemq-User") ? "Your login ended during the action, so its outcome is unknown."
+    : "Your login had ended, so the action was not carried out.";
+  explainLogin(text);
+  return Object.assign(new Error(text), { status: 401 });
+}
+
+// actionsReported waits until all actions have an answer, and their callers have reported it.
+async function actionsReported() {
+  while (acting.size) {
+    await Promise.allSettled(acting.values());
+    await new Promise((resolve) => setTimeout(resolve));
   }
 }
 
@@ -68,6 +88,7 @@ async function answer(response) {
   const release = response.headers.get("X-Leasemq-Version");
   if (release) document.getElementById("version").textContent = `leasemq ${release}`;
   const result = await response.json();
+  if (response.status === 401) await actionsReported();
   await checkUser(response);
   if (response.status === 401) askLogin();
   if (!response.ok) throw Object.assign(new Error(result.error), { status: response.status });
@@ -103,16 +124,35 @@ export function openDialog(form, onclose) {
   return true;
 }
 
+const isShown = (form) => dialog.open && dialog.contains(form);
+
+// prepared returns what load(signal) gets from the broker for a question or a form. Meanwhile, a dialog shows text. If
+// the user leaves that, the request is cancelled, and the result is undefined.
+export async function prepared(text, load) {
+  const request = new AbortController();
+  const form = el("form", { class: "waiting" }, el("p", { id: "question", role: "status" }, text),
+    el("div", { class: "bar" }, el("button", { type: "button", onclick: () => dialog.close() }, "Back")));
+  if (!openDialog(form, () => request.abort())) return undefined;
+  const [{ value, reason }] = await Promise.allSettled([load(request.signal)]);
+  if (!isShown(form)) return undefined;
+  dialog.close();
+  if (reason) throw reason;
+  return value;
+}
+
+// A dialog belongs to its page.
+addEventListener("hashchange", () => { if (!document.getElementById("login")) dialog.close(); });
+
 // submitDialog calls send for the form of a dialog, and closes the dialog if that succeeds. Otherwise the error goes into
 // the node problem. The user may leave the dialog meanwhile, so the error then becomes a notice about subject.
 export async function submitDialog(form, problem, subject, send) {
-  const isShown = () => dialog.open && dialog.contains(form);
   try {
     await send();
-    if (isShown()) dialog.close();
+    if (isShown(form)) dialog.close();
   } catch (error) {
-    if (isShown()) problem.textContent = error.message;
+    if (isShown(form) && error.status !== 401) problem.textContent = error.message;
     else say(`${subject}: ${error.message}`, true);
+    if (error.status === 401) renew();
   }
 }
 

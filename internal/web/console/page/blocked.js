@@ -2,6 +2,7 @@ import { ask } from "./ask.js";
 import { chooser, noGroup } from "./choice.js";
 import { address, where } from "./place.js";
 import { count, due, el, messageLink, note, number, plural, table, taskLink } from "./show.js";
+import { leftOut, storedMessages } from "./topics.js";
 
 // causes explains the states of a key that no job blocks. The other states are those of the blocking job.
 const causes = {
@@ -25,15 +26,19 @@ function jobOf(group, k) {
 }
 
 // The broker sends the same text for all keys that the user may not see, so their blocking jobs tell those rows apart.
-const keyOf = (k) => (k.key === "(hidden)" ? k.id : k.key);
+const isHidden = (k) => k.key === "(hidden)";
+const keyOf = (k) => (isHidden(k) ? k.id : k.key);
 
-// blocked lists the order keys for which jobs of a group wait, and the job that blocks each.
+// blocked lists the order keys for which jobs of a group wait, and the job that blocks each. If the address
+// asks for each or for one key, it lists the jobs that wait.
 export async function blocked(query) {
+  if (query.each || query.key) return blockedJobs(query);
   const { group, choices, list } = await ask("blocked", query);
   if (!group) return noGroup("Blocked");
   const columns = [
     { title: "order key", field: "key", class: "text", cell: (k) => k.key },
-    { title: "blocked", field: "blocked", class: "number", cell: (k) => number(k.blocked) },
+    { title: "blocked", field: "blocked", class: "number",
+      cell: (k) => (isHidden(k) ? number(k.blocked) : count(k.blocked, address("blocked", { group, key: k.key }))) },
     { title: "leased", field: "leased", class: "number", cell: (k) => count(k.leased, address("leases", { group })) },
     { title: "blocked by", cell: (k) => jobOf(group, k) },
     { title: "state", field: "state", cell: stateOf },
@@ -41,8 +46,19 @@ export async function blocked(query) {
   ];
   return {
     title: `Blocked jobs of ${group}`, filter: list, choice: chooser("group", choices, group), chosen: { group },
-    top: note("Jobs that wait for an earlier job of their order key, or for the key's limit."),
+    top: note("Jobs that wait for an earlier job of their order key, or for the key's limit. ",
+      el("a", { href: address("blocked", { group, each: 1 }) }, "Show them one by one")),
     content: table(columns, list, query.q ? "no key matches" : "no job is blocked", { keyOf }),
+  };
+}
+
+async function blockedJobs(query) {
+  const { group, list, unreadable } = await ask("blocked-jobs", query);
+  if (!group) return noGroup("Blocked");
+  return {
+    title: `Blocked jobs of ${group}${query.key ? ` with the order key ${query.key}` : ""}`, filter: list, chosen: { group },
+    top: el("p", {}, el("a", { href: address("blocked", { group }) }, `← all blocked keys of ${group}`), leftOut(unreadable)),
+    content: storedMessages(list, query.q ? "no job matches" : "no job is blocked"),
   };
 }
 

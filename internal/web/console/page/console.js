@@ -138,19 +138,22 @@ function navigate(page, query) {
 function put(made, isRefresh = false) {
   const left = main.querySelector(".scroll")?.scrollLeft;
   const tops = [...main.querySelectorAll("pre[data-name]")].map((pre) => [pre.dataset.name, pre.scrollTop]);
-  keepAim(() => replaceContent(() => fill(made), isRefresh), isRefresh);
+  keepAim(() => replaceContent(() => fill(made, isRefresh), isRefresh), isRefresh);
   if (left) main.querySelector(".scroll")?.scrollTo(left, 0);
   for (const [name, y] of tops) if (y) main.querySelector(`pre[data-name="${CSS.escape(name)}"]`)?.scrollTo(0, y);
 }
 
-function fill({ title, actions: beside = [], top = [], filter: by, choice = [], buttons = [], content = [] }) {
+// A refresh must not close a menu.
+const openMenu = CSS.supports("selector(:open)") ? "select:open" : "select:focus";
+
+function fill({ title, actions: beside = [], top = [], filter: by, choice = [], buttons = [], content = [] }, isRefresh) {
   const nodes = (some) => [some].flat(Infinity).filter((node) => node !== undefined && node !== "");
   part("title").replaceChildren(...nodes(title));
   part("actions").replaceChildren(...nodes(beside));
   part("top").replaceChildren(...nodes(top));
   filter.hidden = !by;
   if (by) suggest(by);
-  if (!part("choice").contains(document.activeElement)) part("choice").replaceChildren(...nodes(choice)); // it may be open
+  if (!isRefresh || !part("choice").querySelector(openMenu)) part("choice").replaceChildren(...nodes(choice));
   part("buttons").replaceChildren(...nodes(buttons));
   part("content").replaceChildren(...nodes([searchNote(by), content]));
   fillPlaceholders(main);
@@ -169,6 +172,10 @@ function refresh() {
 setInterval(showAge, 1000);
 addEventListener("renew", () => show(false));
 addEventListener("noleader", (event) => warn(event.detail));
-addEventListener("hashchange", () => { say(""); show(true).then(() => main.focus({ preventScroll: true })); });
+addEventListener("hashchange", async () => {
+  say("");
+  await show(true);
+  if (!document.activeElement.matches("#choice select")) main.focus({ preventScroll: true }); // arrow keys go on choosing
+});
 document.addEventListener("visibilitychange", () => { clearTimeout(timer); refresh(); });
 show(true);

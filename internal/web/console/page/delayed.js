@@ -5,7 +5,7 @@ import { payloadColumn } from "./payload.js";
 import { address, renew } from "./place.js";
 import { may } from "./rights.js";
 import { ago, bytes, button, due, el, jobName, messageLink, messages, note, number, table, taskColumn } from "./show.js";
-import { noteEnded } from "./steady.js";
+import { noteEnded, noteMoved } from "./steady.js";
 
 // delayed is the messages of a topic that become visible later.
 export async function delayed(query) {
@@ -49,7 +49,7 @@ function reschedule(topic, job) {
   const send = async (when) => {
     const moved = await act("reschedule", { topic, name: job.name, when });
     say(el("span", {}, `message ${jobName(job)} is due `, due(moved.due)));
-    noteEnded(job.id);
+    noteMoved(job.id, "due", () => due(moved.due));
     renew();
   };
   asked(`When should message ${jobName(job)} be delivered?`, "Reschedule", {

@@ -1,6 +1,8 @@
 // The pages of dead letters and of retrying jobs, and the actions on many jobs at once.
 
-import { act, ask, asked, confirmed, run } from "./ask.js";
+import { act, ask, asked, confirmed, prepared, run } from "./ask.js";
+import { applyFilter } from "./filter.js";
+import { explainLogin } from "./login.js";
 import { say } from "./notice.js";
 import { chooser, noGroup } from "./choice.js";
 import { messageColumn } from "./payload.js";
@@ -125,7 +127,7 @@ function buttons(of, group, which, row = {}, all = "") {
   if (!may("manage group", group)) return [];
   const given = Object.fromEntries(Object.entries({ group, ...which }).filter(([, value]) => value));
   return of.actions.flatMap((action) => [
-    button(label(action, all), () => confirm(action, of.matching, given, row), action.danger && "danger"), " ",
+    button(label(action, all), () => confirm(action, of, given, row), action.danger && "danger"), " ",
   ]);
 }
 
@@ -139,18 +141,33 @@ export const retryNowButton = (group, job) => buttons(retryingJobs, group, { id:
 export function cancelManyButton(group) {
   const by = (field, name) => button(`Cancel by ${field}`, async () => {
     const value = await asked(`Cancel all open jobs of ${group} that have this ${field}.`, "Count them", { field });
-    if (value) confirm(cancelOpen, "open-matching", { group, [name]: value });
+    if (value) confirm(cancelOpen, { matching: "open-matching" }, { group, [name]: value });
   }, "danger");
   return el("span", {}, by("tag", "tag"), " ", by("order key", "order_key"));
 }
 
+// countMatches counts the jobs that a button of a page stands for, and returns the query that selects them too. The page
+// may be older than the text in its filter's field, which then takes the place of the page's filter.
+async function countMatches({ page, matching }, shown, signal) {
+  const q = page && applyFilter();
+  let given = shown;
+  if (q !== undefined && q !== (shown.q ?? "")) {
+    const { list } = await ask(page, { group: shown.group, q }, signal);
+    given = { ...shown, all: 1, q: "", by: "", ...filterOf(list, q) };
+  }
+  return { given, ...await ask(matching, given, signal) };
+}
+
 // confirm counts the jobs, asks, and applies an action. A harmless action on one job needs no question.
-async function confirm(action, matching, given, row = {}) {
-  const error = row.error || row.end, job = given.id && jobName(row);
+async function confirm(action, of, shown, row = {}) {
+  const error = row.error || row.end, job = shown.id && jobName(row);
   try {
+    const counted = shown.id ? { given: shown, matched: "1" }
+      : await prepared("Counting the jobs ...", (signal) => countMatches(of, shown, signal));
+    if (!counted) return;
+    const { given, matched, more: others, ticket } = counted;
     let query = given;
     if (!given.id || action.danger) {
-      const { matched = "1", more: others, ticket } = given.id ? {} : await ask(matching, given);
       if (matched === "0") return say(others ? "No match was found in time: narrow the filter." : `no message of ${given.group} matches`);
       if (ticket) query = { ...given, ticket }; // limits the action to the jobs that were counted
       const many = given.id ? "this message" : messages(matched), them = matched === "1" ? "it" : "them";
@@ -178,7 +195,11 @@ function selectionOf({ group, id, tag, order_key: orderKey, q }, error) {
 async function apply({ path, done, danger }, given, which) {
   const parents = new Map(); // the groups of dead parents, by their ids
   for (let sum = 0n, query = given; ;) {
-    const result = await act(path, query, sum ? `${done} ${number(sum)} so far ...` : undefined);
+    const result = await act(path, query, sum ? `${done} ${number(sum)} so far ...` : undefined).catch((error) => {
+      if (!sum) throw error;
+      if (error.status === 401) explainLogin("Your login ended during the action, so only a part of it was carried out.");
+      throw new Error(`${done} ${messages(sum)}. For the rest: ${error.message}`);
+    });
     sum += BigInt(result.done);
     for (const { id, group } of result.dead_parents ?? []) parents.set(id, group);
     if (result.done === "0" || BigInt(result.done) + BigInt(result.gone) >= BigInt(result.matched)) {

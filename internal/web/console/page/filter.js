@@ -36,8 +36,17 @@ function offer() {
   }
 }
 
+// applyFilter puts what the field shows into the address without waiting for a pause in the typing, and returns it. The
+// result is undefined if the page has no field.
+export function applyFilter() {
+  clearTimeout(waits);
+  if (input.hidden) return undefined;
+  if (input.value !== (place()[1].q ?? "")) change({ q: input.value, behind: "", by: "" });
+  return input.value;
+}
+
 input.addEventListener("input", () => {
   offer();
   clearTimeout(waits);
-  waits = setTimeout(() => { if (input.value !== (place()[1].q ?? "")) change({ q: input.value, behind: "", by: "" }); }, 300);
+  waits = setTimeout(applyFilter, 300);
 });

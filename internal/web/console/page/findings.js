@@ -26,7 +26,7 @@ const kinds = {
     text: (g) => `${plural(g.failed_last_minute, "failed attempt")} in the last minute, ${number(g.retrying)} retrying`,
   },
   retrying: {
-    level: "warn", label: "Retrying", filter: "retrying:>9 failing:no", page: failuresOf,
+    level: "warn", label: "Retrying", filter: "retrying:>9 failing:no", page: (g) => address("retrying", { group: g.group }),
     text: (g) => `${plural(g.retrying, "job")} in back-off`,
   },
   disk: {
@@ -54,7 +54,7 @@ const kinds = {
     page: (g) => address("group", { group: g.group }), text: (g) => `${plural(g.ready, "job")} ready`,
   },
   suspects: {
-    level: "warn", label: "Suspects", filter: "suspects:>0", page: (g) => address("leases", { group: g.group }),
+    level: "warn", label: "Suspects", filter: "suspects:>0", page: (g) => address("group", { group: g.group }),
     text: (g) => `${plural(g.suspects, "job")} lost a worker twice, and each must run alone in a consumer`,
   },
   rate: {
@@ -63,7 +63,7 @@ const kinds = {
   },
   capped: {
     level: "dim", label: "Lease limit", filter: "capped:yes",
-    page: (g) => address("leases", { group: g.group }), text: (g) => `${plural(g.ready, "job")} ready, and a queue is at max-in-flight`,
+    page: (g) => address("ready", { group: g.group }), text: (g) => `${plural(g.ready, "job")} ready, and a queue is at max-in-flight`,
   },
   blocked: {
     level: "dim", label: "Key limits", filter: "blocked:>0",

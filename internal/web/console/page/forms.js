@@ -1,6 +1,6 @@
 // Forms that send a message, and create a topic or a group.
 
-import { act, ask, openDialog, submitDialog } from "./ask.js";
+import { act, ask, openDialog, prepared, submitDialog } from "./ask.js";
 import { say } from "./notice.js";
 import { address, renew } from "./place.js";
 import { may } from "./rights.js";
@@ -62,7 +62,8 @@ export function createGroupButton(topic) {
 export function formButton(title, describe) {
   return button(title, async () => {
     try {
-      showForm(title, describe(await ask("forms")));
+      const forms = await prepared("Loading the form ...", (signal) => ask("forms", {}, signal));
+      if (forms) showForm(title, describe(forms));
     } catch (error) {
       say(error.message, true);
     }

@@ -16,3 +16,6 @@ export function say(text, bad = false) {
 export function unsay(text) {
   if (notice.textContent === text) say("");
 }
+
+// lastSaid returns what the line shows.
+export const lastSaid = () => ({ text: notice.textContent, bad: notice.className === "bad" });

@@ -4,23 +4,21 @@ import { chooser, noGroup } from "./choice.js";
 import { messages, note } from "./show.js";
 import { leftOut, storedMessages } from "./topics.js";
 
-// ready is what the consumers of a group get next.
+// ready is what the consumers of a group can get now, from all of its topics or from one.
 export async function ready(query) {
   const r = await ask("ready", query);
   if (!r.group) return noGroup("Ready");
+  const several = r.topics.found > 1, topic = r.topic || (several ? "all topics" : r.topics.rows[0]?.name);
+  const topics = { rows: [{ name: "" }, ...r.topics.rows], found: r.topics.found + 1 };
   return {
-    title: r.topic ? `Ready: ${messages(r.ready)} of ${r.topic} for ${r.group}` : `${r.group} has read no topic yet`,
-    top: note(r.keys ? "A fair group sorts its jobs by order key. The list has the messages that it has not sorted yet."
-      : "The messages that consumers get next. Viewing does not consume them.",
-      r.later === "0" ? "" : ` The list leaves out ${messages(r.later)} that will be retried.`, leftOut(r.unreadable)),
-    filter: r.list, choice: [chooser("group", r.choices, r.group), chooserOfTopic(r)], chosen: { group: r.group, topic: r.topic },
+    title: topic ? `Ready: ${messages(r.ready)} of ${topic} for ${r.group}` : `${r.group} has read no topic yet`,
+    top: note("The messages that consumers can get now. Viewing does not consume them.",
+      r.filtered ? " The count includes messages that the group's tag filter will skip, and the list does not." : "",
+      !r.topic && r.hidden.length ? ` You may not read the messages of ${r.hidden.join(", ")}.` : "", leftOut(r.unreadable)),
+    filter: r.list, chosen: { group: r.group },
+    choice: [chooser("group", r.choices, r.group), several ? chooser("topic", topics, r.topic, { group: r.group }) : ""],
     content: [
-      storedMessages(r.list, query.q ? "no message matches" : r.keys ? "all messages are sorted" : "no new message is ready"),
-      largestBacklogs(r.group, r.keys),
+      storedMessages(r.list, query.q ? "no message matches" : "no message is ready"), largestBacklogs(r.group, r.keys),
     ],
   };
-}
-
-function chooserOfTopic({ group, topics, topic }) {
-  return topics.rows.length > 1 ? chooser("topic", topics, topic, { group }) : "";
 }

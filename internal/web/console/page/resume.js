@@ -1,6 +1,6 @@
 // The buttons that let a job with steps continue. m is the message, and g its job in one group.
 
-import { act, ask, confirmed, run } from "./ask.js";
+import { act, ask, confirmed, prepared, run } from "./ask.js";
 import { showForm } from "./forms.js";
 import { may } from "./rights.js";
 import { button, el, jobName, number, plural } from "./show.js";
@@ -38,7 +38,9 @@ export function retryFromButton(m, g, s) {
   const which = { id: m.id, group: g.group, step: s.step };
   const line = (...text) => el("span", { class: "line" }, text);
   return button("Retry from here", () => run(async () => {
-    const { steps, signals, children, warning } = await ask("forgotten", which);
+    const forgotten = await prepared("Reading the steps ...", (signal) => ask("forgotten", which, signal));
+    if (!forgotten) return "";
+    const { steps, signals, children, warning } = forgotten;
     const question = [
       el("b", {}, `Retry the job from the step "${s.step}"?`), line(`job: ${jobName(m)}`),
       line("It forgets these steps: ", listOf(steps)),

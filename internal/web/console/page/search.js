@@ -3,7 +3,7 @@
 import { askInParts } from "./ask.js";
 import { messageColumn, payloadColumn } from "./payload.js";
 import { address, change, renew } from "./place.js";
-import { ago, button, el, messages, note, number, table, taskColumn } from "./show.js";
+import { ago, button, el, messages, note, number, table, taskColumn, toggle } from "./show.js";
 
 const field = document.getElementById("search");
 
@@ -95,8 +95,8 @@ function stateOf(x) {
 function topicChooser({ topics }, query) {
   if (!(topics?.length > 1)) return "";
   const option = (name, text) => el("option", { value: name, selected: name === (query.topic ?? "") }, text);
-  return el("label", {}, "topic ", el("select", { onchange: (event) => change({ topic: event.target.value }) },
-    option("", "all topics"), topics.map((name) => option(name, name))));
+  return el("label", {}, "topic ", toggle("topic", el("select", { onchange: (event) => change({ topic: event.target.value }) },
+    option("", "all topics"), topics.map((name) => option(name, name)))));
 }
 
 // gapsOf warns that a search was incomplete, and offers a longer one if that would help.

@@ -167,7 +167,7 @@ export function button(text, onclick, kind) {
   return el("button", { type: "button", class: kind, onclick }, text);
 }
 
-// toggle marks a button that replaces its opposite, as Resume does Pause, so that it takes over the focus.
+// toggle names a control whose text changes, as from Pause to Resume, so that its successor takes over the focus.
 export function toggle(name, node) {
   node.dataset.toggle = name;
   return node;

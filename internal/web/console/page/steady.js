@@ -1,5 +1,5 @@
-// While the pointer or the keyboard's focus is on the content of a page, its tables keep their rows in place. A refresh
-// then only updates the cells. A row that has gone stays, struck out, and new rows wait behind a button.
+// While the pointer or the keyboard's focus is on a table, it keeps its rows in place. A refresh then only updates the
+// cells. A row that has gone stays, struck out, and new rows wait behind a button.
 
 import { renew } from "./place.js";
 import { button, number, updateTimes } from "./show.js";
@@ -7,8 +7,9 @@ import { button, number, updateTimes } from "./show.js";
 const content = document.getElementById("content"), dialog = document.getElementById("dialog");
 
 let pointer; // its last position in the window
-let releasing = false; // the user has asked for the rows that wait
+let released; // the name of the table whose waiting rows the user has asked for
 const ended = new Set(); // see noteEnded
+const moved = new Map(); // see noteMoved
 
 for (const type of ["pointermove", "pointerdown"]) {
   addEventListener(type, ({ clientX, clientY }) => { pointer = [clientX, clientY]; }, true);
@@ -20,32 +21,56 @@ export function noteEnded(id) {
   ended.add(id);
 }
 
+// noteMoved says that an action has changed a job's place in its list. If the job is then missing from the page, its
+// row is not struck out, and its cell in the column with the title gets what cell returns.
+export function noteMoved(id, title, cell) {
+  moved.set(id, { title, cell });
+}
+
+const pointedAt = (selector) => pointer && content.matches(":hover") && document.elementFromPoint(...pointer)?.closest(selector);
+
+// listsInUse returns the tables with the pointer or the focus. A dialog has taken both from the table that it is about.
+function listsInUse() {
+  const pointed = pointedAt(".list");
+  return [...content.querySelectorAll(".list:has(table)")]
+    .filter((list) => dialog.open || list === pointed || list.matches(":focus-visible, :has(:focus-visible)"));
+}
+
 // replaceContent calls replace, which may change any part of the page. isRefresh says that the address is the same.
 export function replaceContent(replace, isRefresh) {
-  const inUse = dialog.open || content.matches(":hover") || content.querySelector(":focus-visible");
-  if (isRefresh && inUse && !releasing) {
+  const inUse = isRefresh && released === undefined ? listsInUse() : [];
+  const shown = new Set(rowsOf(nameLists().get(released)).map((row) => row.dataset.key));
+  if (inUse.length) {
     keepInPlace(() => {
-      const held = [...content.querySelectorAll(".list:has(table)")].map((list) => ({ list, ...surroundingsOf(list) }));
+      const held = inUse.map((list) => ({ list, ...surroundingsOf(list) }));
       freeze(held.map(({ list }) => list));
       replace();
       const fresh = nameLists();
       for (const old of held) hold(old, fresh.get(old.list.dataset.name));
     });
   } else {
-    releasing = false;
     ended.clear();
+    moved.clear();
     content.style.paddingTop = document.body.style.minHeight = "";
     replace();
     nameLists();
   }
   fitTables();
+  if (isRefresh) bringIntoView(rowsOf(nameLists().get(released)).filter((row) => !shown.has(row.dataset.key)));
+  released = undefined;
+}
+
+// bringIntoView scrolls to the first of some rows, unless all of them are in the window.
+function bringIntoView(rows) {
+  const margin = (row) => Number.parseFloat(getComputedStyle(row).scrollMarginTop);
+  const isInView = (row) => row.getBoundingClientRect().top >= margin(row) && row.getBoundingClientRect().bottom <= innerHeight;
+  if (!rows.every(isInView)) rows[0].scrollIntoView();
 }
 
 // keepInPlace calls change, and then scrolls so that the row under the pointer, or else the one with the focus, is where
 // it was.
 export function keepInPlace(change) {
-  const pointed = pointer && content.matches(":hover") && document.elementFromPoint(...pointer)?.closest("#content tr");
-  const row = pointed || content.querySelector("tr:has(:focus-visible)"), top = row?.getBoundingClientRect().top;
+  const row = pointedAt("#content tr") || content.querySelector("tr:has(:focus-visible)"), top = row?.getBoundingClientRect().top;
   if (row) document.body.style.minHeight = `${scrollY + innerHeight}px`; // a shorter page would scroll by itself
   change();
   if (!row?.isConnected) return;
@@ -100,8 +125,15 @@ function hold({ list, heading, laterTitles }, fresh) {
   const hasMoved = kept.length < rows.length || [...successors.keys()].some((key, i) => key !== kept[i]);
   for (const row of rows) {
     const successor = successors.get(row.dataset.key);
-    if (successor) updateRow(row, successor);
-    else if (!isCut || ended.has(row.dataset.id)) strikeOut(row);
+    const { id } = row.dataset;
+    if (successor) {
+      updateRow(row, successor);
+      moved.delete(id);
+    } else if (moved.has(id) && !ended.has(id)) {
+      markMoved(row, moved.get(id));
+    } else if (!isCut || ended.has(id)) {
+      strikeOut(row);
+    }
     updateTimes(row);
   }
   const head = fresh?.querySelector("thead tr");
@@ -109,8 +141,10 @@ function hold({ list, heading, laterTitles }, fresh) {
   for (const th of list.querySelectorAll("th")) th.replaceChildren(...(cellLike(th, head) ?? th).childNodes);
 
   const numNew = successors.size - kept.length, numGone = list.querySelectorAll("tr.gone[data-key]").length;
+  const numMoved = list.querySelectorAll("tr.moved").length;
   const changes = [
     numNew && `${number(numNew)}${isCut && !kept.length ? "+" : ""} new`, numGone && `${number(numGone)} gone`,
+    numMoved && `${number(numMoved)} moved`,
   ].filter(Boolean);
   offerRelease(list, changes.join(", ") || (hasNewColumns ? "new columns" : hasMoved ? "new order" : ""));
   list.querySelector(".remarks").replaceChildren(...fresh?.querySelector(".remarks").children ?? []);
@@ -142,15 +176,21 @@ function strikeOut(row) {
   for (const node of row.querySelectorAll("button")) node.ariaDisabled = "true";
 }
 
+function markMoved(row, { title, cell }) {
+  row.classList.add("moved");
+  cellLike({ dataset: { title } }, row).replaceChildren(cell());
+  for (const node of row.querySelectorAll("button")) node.ariaDisabled = "true";
+}
+
 content.addEventListener("click", (event) => {
-  if (event.target.closest("tr.gone button")) event.stopPropagation();
+  if (event.target.closest("button[aria-disabled]")) event.stopPropagation();
 }, true);
 
 // offerRelease shows the button that brings the tables up to date, or removes it if text is empty.
 function offerRelease(list, text) {
   list.querySelector(".release")?.remove();
   if (!text) return;
-  const control = button(text, () => { releasing = true; renew(); }, "main");
+  const control = button(text, () => { released = list.dataset.name; renew(); }, "main");
   control.title = "Update the list. Its rows stay in place while the pointer or the focus is on them.";
   control.dataset.toggle = "release";
   const holder = Object.assign(document.createElement("div"), { className: "release" });
@@ -158,11 +198,13 @@ function offerRelease(list, text) {
   list.prepend(holder);
 }
 
-// fitTables gives the tables that are wider than the page a denser layout.
+// fitTables gives the tables that are wider than the page a denser layout, and a tight one if that is not enough.
 function fitTables() {
   const frames = [...content.querySelectorAll(".scroll:not(:has(.held))")];
-  for (const frame of frames) frame.classList.remove("dense");
-  for (const frame of frames.filter((x) => x.scrollWidth > x.clientWidth)) frame.classList.add("dense");
+  for (const frame of frames) frame.classList.remove("dense", "tight");
+  for (const layout of ["dense", "tight"]) {
+    for (const frame of frames.filter((x) => x.scrollWidth > x.clientWidth)) frame.classList.add(layout);
+  }
 }
 
 addEventListener("resize", () => {

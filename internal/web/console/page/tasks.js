@@ -23,7 +23,7 @@ const timeOf = (seconds) => (seconds < 0 ? el("span", { class: "dim" }, "-") : s
 // pageOf is the page that lists a task's jobs in a state.
 function pageOf(state, group, x) {
   const page = { ready: "ready", blocked: "blocked", leased: "leases", retrying: "retrying", suspended: "suspended", dead: "failed" }[state];
-  return page && address(page, { group, q: state === "blocked" ? "" : filterOf(x), by: "row" });
+  return page && address(page, { group, each: state === "blocked" ? 1 : "", q: filterOf(x), by: "row" });
 }
 
 function allTasks({ group, choices, list, findings, uncounted, ...counting }, query) {

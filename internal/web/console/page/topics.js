@@ -62,10 +62,13 @@ export function storedMessages(list, empty) {
   return table([
     { title: "message", cell: (x) => messageLink(x.id) },
     payloadColumn,
+    rows.some((x) => x.topic !== rows[0].topic) && { title: "topic", cell: (x) => x.topic },
     { title: "sent", field: "sent", cell: (x) => ago(x.sent) },
-    { title: "key", field: "key", cell: (x) => x.key }, ...[taskColumn(rows)].filter(Boolean),
-    ...(rows.some((x) => x.priority !== "normal") ? [{ title: "priority", field: "priority", cell: (x) => x.priority }] : []),
+    { title: "key", field: "key", cell: (x) => x.key },
+    rows.some((x) => x.order_key) && { title: "order key", cell: (x) => x.order_key },
+    taskColumn(rows),
+    rows.some((x) => x.priority !== "normal") && { title: "priority", field: "priority", cell: (x) => x.priority },
     { title: "queue", field: "queue", class: "number", cell: (x) => number(x.queue) },
     { title: "offset", field: "offset", class: "number", cell: (x) => number(x.offset) },
-  ], list, empty);
+  ].filter(Boolean), list, empty, { keyOf: (x) => x.id });
 }
