@@ -5109,6 +5109,15 @@ func (m *ShowSourcesAnswer) Append(dst []byte) []byte {
 	for i := range m.Topics {
 		dst = appendShort(dst, m.Topics[i])
 	}
+	if len(m.OfWorkers) == 0 {
+		return dst
+	}
+	dst = appendCount(dst, len(m.OfWorkers))
+	for i := range m.OfWorkers {
+		x := &m.OfWorkers[i]
+		dst = append(dst, x.Number)
+		dst = appendU64(dst, x.Value)
+	}
 	return dst
 }
 
@@ -5127,6 +5136,21 @@ func (m *ShowSourcesAnswer) Decode(b []byte) error {
 	for i := range m.Topics {
 		r.entry("topics", i)
 		r.text("topics", MaxWireNameBytes, &m.Topics[i])
+	}
+	r.list = ""
+	if len(r.b) == 0 {
+		m.OfWorkers = m.OfWorkers[:0]
+	} else {
+		m.OfWorkers = resize(m.OfWorkers, r.count("of workers", 9, maxRuleValues))
+		for i := range m.OfWorkers {
+			r.entry("of workers", i)
+			x := &m.OfWorkers[i]
+			x.Number = r.u8("number")
+			x.Value = r.u64("value")
+		}
+		if len(m.OfWorkers) == 0 {
+			r.fail(Invalid, "of workers", 0, "is present but empty")
+		}
 	}
 	return r.done()
 }

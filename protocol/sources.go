@@ -113,10 +113,13 @@ func (m *HandBackRequest) Validate() error {
 
 // ShowSourcesAnswer says where the rules of a group come from. It omits the rules that workers never change.
 //
-//wire:layout "SHOW_SOURCES answer" Rules:max=maxRuleValues Topics:name
+//wire:layout "SHOW_SOURCES answer" Rules:max=maxRuleValues Topics:name OfWorkers:optional,max=maxRuleValues
 type ShowSourcesAnswer struct {
 	Rules  []RuleSource
 	Topics []string // those on which an operator has set the group's filter
+	// OfWorkers has the values that the running workers would give the operator's rules after a HAND_BACK. A value of 0
+	// is that of the rule, and not "unchanged". It needs version 3.
+	OfWorkers []RuleValue
 }
 
 // RuleSource is the source of one rule.

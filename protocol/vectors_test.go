@@ -121,8 +121,8 @@ func describe(b *strings.Builder, name string, v reflect.Value) {
 				field = ""
 			}
 			switch v.Interface().(type) {
-			case ListBacklogAnswer, ListOpenAnswer, ResetGroupAnswer, PopAnswer, SendAnswer:
-				optional := []string{"members", "suspended", "memory holds", "disk holds", "reasons", "held up", "expiring", "awaited", "signals", "several", "shards"}
+			case ShowSourcesAnswer, ListBacklogAnswer, ListOpenAnswer, ResetGroupAnswer, PopAnswer, SendAnswer:
+				optional := []string{"of workers", "members", "suspended", "memory holds", "disk holds", "reasons", "held up", "expiring", "awaited", "signals", "several", "shards"}
 				if slices.Contains(optional, field) && v.Field(i).IsZero() {
 					continue
 				}
@@ -762,6 +762,9 @@ func vectors() []vector {
 		answer("KEEP_FILTER", OpKeepFilter, nil),
 		request("SHOW_SOURCES", OpShowSources, &NameRequest{Name: "billing"}),
 		answer("SHOW_SOURCES", OpShowSources, &ShowSourcesAnswer{Rules: []RuleSource{{15, SourceOperator}}, Topics: []string{"orders"}}),
+		answer("SHOW_SOURCES", OpShowSources, &ShowSourcesAnswer{
+			Rules: []RuleSource{{34, SourceOperator}}, OfWorkers: []RuleValue{{34, 20}},
+		}).of("values of workers"),
 		request("SHOW_SHARDS", OpShowShards, nil),
 		answer("SHOW_SHARDS", OpShowShards, &ShowShardsAnswer{Name: "a", Names: []string{"a", "b"}}),
 		request("SET_SHARDS", OpSetShards, &SetShardsRequest{Force: true, Name: "a", Names: []string{"a", "b"}}),

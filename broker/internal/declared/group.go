@@ -217,6 +217,26 @@ func (g *Group) HandBack(set protocol.RuleSet) {
 	}
 }
 
+// OfWorkers returns the values that workers would give the operator's rules if all of those were handed back. It omits
+// the rules that they would leave as they are, because they declare nothing about them.
+func (g Group) OfWorkers(ws Workers) (values []protocol.RuleValue) {
+	next := g
+	next.HandBack(^protocol.RuleSet(0))
+	next = next.Decide(ws)
+	for i := range settings {
+		s := &settings[i]
+		source := next.sourceOf(s)
+		if g.sourceOf(s) != protocol.SourceOperator || source != protocol.SourceWorkers && source != protocol.SourceProfile {
+			continue
+		}
+		values = append(values, protocol.RuleValue{Number: s.Number, Value: s.Get(&next.Rules)})
+		if s.period != nil {
+			values = append(values, protocol.RuleValue{Number: s.period.Number, Value: s.period.Get(&next.Rules)})
+		}
+	}
+	return values
+}
+
 // Update returns the update that turns the rules of before into those of g.
 func (g *Group) Update(before *Group) (update protocol.GroupRules) {
 	for i := range settings {

@@ -3,6 +3,7 @@ package leader
 import (
 	"github.com/leasemq/leasemq/internal/state/assign"
 	"github.com/leasemq/leasemq/internal/storage/retention"
+	"github.com/leasemq/leasemq/protocol"
 )
 
 // The methods of this file implement query.Leader.
@@ -27,6 +28,11 @@ func (ld *Leader) SessionWork(slot uint32) (acked uint64, sinceMs int64, stalled
 // MoveLeftMs returns how long the owner of an assigned queue may keep it, or 0 if the queue is not moving.
 func (ld *Leader) MoveLeftMs(n assign.Name, queue uint16) uint32 {
 	return ld.shares.MoveLeftMs(n, queue)
+}
+
+// RulesOfWorkers returns the values that the running workers of a group would give the operator's rules.
+func (ld *Leader) RulesOfWorkers(group uint32) []protocol.RuleValue {
+	return ld.declarations.RulesOfWorkers(group)
 }
 
 // Kept reports which group prevents the deletion of old segments, or returns nil.

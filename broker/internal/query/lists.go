@@ -114,6 +114,9 @@ func (qs *Queries) showSources(o *request.Request, r *protocol.NameRequest) {
 	if g, ok := qs.Group(o, r.Name); ok {
 		rules := declared.Load(g.Rules.GroupRules, g.Rules.InForce, qs.State.Sources.OfRules(g.ID))
 		a := protocol.ShowSourcesAnswer{Rules: rules.Sources()}
+		if o.Version >= 3 {
+			a.OfWorkers = qs.leader.RulesOfWorkers(g.ID)
+		}
 		for _, slot := range qs.State.Leases.Subs.OfGroup(g.ID) {
 			id := qs.State.Leases.At(slot).Topic
 			topic := qs.State.Topics.Name(qs.State.Topics.SlotOf(id))

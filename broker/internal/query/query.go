@@ -41,6 +41,8 @@ type Leader interface {
 	SessionWork(slot uint32) (acked uint64, sinceMs int64, stalled bool)
 	// MoveLeftMs returns how long the owner of an assigned queue may keep it; 0 means that it is not to move.
 	MoveLeftMs(n assign.Name, queue uint16) uint32
+	// RulesOfWorkers returns the values that the running workers of a group would give the operator's rules.
+	RulesOfWorkers(group uint32) []protocol.RuleValue
 	// Kept returns which group keeps old log from being deleted, or nil.
 	Kept() *retention.KeptLog
 	// AddFacts adds the leader's part to the facts of the subscription in a slot.
@@ -58,6 +60,7 @@ func (standby) Progress(uint64, uint64, uint16, uint64, int64) (string, uint64) 
 func (standby) EndIfLate(state.MessageName) []uint32                             { return nil }
 func (standby) SessionWork(uint32) (uint64, int64, bool)                         { return 0, 0, false }
 func (standby) MoveLeftMs(assign.Name, uint16) uint32                            { return 0 }
+func (standby) RulesOfWorkers(uint32) []protocol.RuleValue                       { return nil }
 func (standby) Kept() *retention.KeptLog                                         { return nil }
 func (standby) AddFacts(*holdup.Subscription, uint32, int64)                     {}
 func (standby) AppendUnwantedTags(l []tasks.Unwanted, _ uint32) []tasks.Unwanted { return l }

@@ -36,6 +36,13 @@ func (s Sources) Text(x *protocol.Rule) string {
 	return ""
 }
 
+// ShowSources returns all that the broker says about the sources of a group's rules and filters.
+func ShowSources(ctx context.Context, c *client.Client, group string) (a protocol.ShowSourcesAnswer, err error) {
+	r := protocol.NameRequest{Name: group}
+	err = clienthook.Of(c).Call(ctx, protocol.OpShowSources, protocol.CheckName("group", group), &r, &a)
+	return a, err
+}
+
 // GroupSources returns the sources of a group's rules.
 func GroupSources(ctx context.Context, c *client.Client, group string) (Sources, error) {
 	rules, _, err := GroupAndFilterSources(ctx, c, group)
@@ -45,8 +52,7 @@ func GroupSources(ctx context.Context, c *client.Client, group string) (Sources,
 // GroupAndFilterSources is like GroupSources, and also returns the topics on which an operator has set the group's filter.
 // Workers may add tags to the other filters.
 func GroupAndFilterSources(ctx context.Context, c *client.Client, group string) (rules Sources, isOperatorsFilter map[string]bool, err error) {
-	var a protocol.ShowSourcesAnswer
-	err = clienthook.Of(c).Call(ctx, protocol.OpShowSources, protocol.CheckName("group", group), &protocol.NameRequest{Name: group}, &a)
+	a, err := ShowSources(ctx, c, group)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -85,6 +85,14 @@ func (dc *Declarations) DecideRules(o *request.Request, id uint32) {
 	}
 }
 
+// RulesOfWorkers returns declared.Group.OfWorkers for the claims of a group.
+func (dc *Declarations) RulesOfWorkers(id uint32) []protocol.RuleValue {
+	if group := dc.byGroup[id]; group == nil || len(group.claims) == 0 {
+		return nil
+	}
+	return dc.RulesOf(id).OfWorkers(dc.workersOf(id))
+}
+
 // workersOf returns the different declarations about the rules of a group that has claimants. The group may have an
 // equal one for each of its topics.
 func (dc *Declarations) workersOf(id uint32) declared.Workers {
