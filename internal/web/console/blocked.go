@@ -58,18 +58,17 @@ type backlogRow struct {
 const shownBacklogs = 10
 
 // largestBacklogs returns the keys of a fair group that have the most jobs to start, or nil for another group.
-func largestBacklogs(ctx context.Context, broker *client.Client, group *protocol.ShowGroupAnswer) ([]backlogRow, error) {
+func largestBacklogs(group *protocol.ShowGroupAnswer, keys []client.Key) []backlogRow {
 	if !group.Rules.Fair {
-		return nil, nil
+		return nil
 	}
-	keys, err := broker.Keys(ctx, group.Name)
 	rows := []backlogRow{}
 	for _, k := range keys[:min(len(keys), shownBacklogs)] {
 		if k.Waiting > 0 {
 			rows = append(rows, backlogRow{k.Key, count(k.Waiting), count(k.Running)})
 		}
 	}
-	return rows, err
+	return rows
 }
 
 // blocked lists the order keys of a group that have blocked jobs, by default those with the most first.

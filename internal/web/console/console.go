@@ -170,7 +170,7 @@ var actions = map[string]answerer{
 	"retry-cancel": retryingJobs.selected(summary.CancelRetrying).act,
 	"cancel-open":  bulkCall(cancelOpen).act,
 
-	"pause": pause, "resume": resume, "reset": reset,
+	"pause": pause, "resume": resume, "reset": reset, "set-rule": setRule, "hand-back": handBack,
 	"signal": ofJob(signal), "wake": ofJob(wake), "retry-from-step": ofJob(retryFromStep),
 	"send": send, "create-topic": createTopic, "create-group": createGroup,
 	"release": release, "extend": extend, "fence": fence, "cancel": cancel, "recall": recall, "reschedule": reschedule,

@@ -10,7 +10,6 @@ import (
 	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/internal/admin/advice"
 	"github.com/leasemq/leasemq/internal/admin/summary"
-	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -27,15 +26,6 @@ type readRow struct {
 	OldestS   float64 `json:"oldest_s"`
 	Sent      count   `json:"sent" filter:"no"` // the total ever sent
 	Done      count   `json:"done" filter:"no"` // the total that the group has finished
-}
-
-type settingRow struct {
-	Name    string `json:"name"`
-	Value   string `json:"value"`
-	Meaning string `json:"meaning"`
-	Flag    string `json:"flag"`
-	Default bool   `json:"default"`
-	Source  string `json:"source"` // empty for a rule that workers never change
 }
 
 // group returns the page of one group: its backlog per topic, consumers, settings, charts and recent actions.
@@ -76,25 +66,9 @@ func group(ctx context.Context, broker *client.Client, q url.Values) (any, error
 			return nil, err
 		}
 	}
-	rules, err := clienthook.Of(broker).GroupRules(ctx, name) // info.Rules includes limits that the group does not enforce
+	settings, err := settingsOf(ctx, broker, name)
 	if err != nil {
 		return nil, err
-	}
-	sources, err := plumbing.GroupSources(ctx, broker, name)
-	if err != nil {
-		return nil, err
-	}
-	settings := []settingRow{}
-	for i := range protocol.Rules {
-		x := &protocol.Rules[i]
-		if value := x.Get(&rules); x.Flag != "" && x.Flag != "pause" {
-			isDefault := x.Named && value == x.Unlimited || !x.Named && value == x.Default
-			text := x.Shown(value, sources[x.Number])
-			if x.IsBudget() && value != 0 {
-				text = protocol.TextOfBudget(uint32(value), uint32(x.Period().Get(&rules)))
-			}
-			settings = append(settings, settingRow{x.Name, text, x.Meaning, x.Flag, isDefault, sources.Text(x)})
-		}
 	}
 	row, err := rowOfGroup(ctx, broker, name, backlog, members)
 	if err != nil {
@@ -109,12 +83,12 @@ func group(ctx context.Context, broker *client.Client, q url.Values) (any, error
 	if err != nil {
 		return nil, err
 	}
-	keys, err := largestBacklogs(ctx, broker, info)
+	keys, err := broker.Keys(ctx, name)
 	if err != nil {
 		return nil, err
 	}
 	return map[string]any{
-		"keys": keys, "task_findings": troubled,
+		"keys": largestBacklogs(info, keys), "own_keys": ownKeys(keys), "task_findings": troubled,
 		"summary": row, "findings": findingsOf(rows), "charts": charts, "job_times": jobTimes(&measures.Work),
 		"list": read, "queues": queues, "members": firstOf(members, pageRows), "settings": settings, "actions": done,
 		"redelivered": redelivered(&measures.Redelivered), "measured_s": measures.Since.Seconds(), "advice": adviceFor(info, measures, members),

@@ -82,9 +82,11 @@ func ready(ctx context.Context, broker *client.Client, group string, q url.Value
 	if err != nil {
 		return nil, err
 	}
-	keys, err := largestBacklogs(ctx, broker, info)
-	if err != nil {
-		return nil, err
+	var keys []client.Key
+	if info.Rules.Fair {
+		if keys, err = broker.Keys(ctx, group); err != nil {
+			return nil, err
+		}
 	}
 	hidden, err := hiddenTopics(ctx, broker, slices.Sorted(maps.Keys(n)))
 	if err != nil {
@@ -108,7 +110,7 @@ func ready(ctx context.Context, broker *client.Client, group string, q url.Value
 	}
 	return map[string]any{
 		"topic": topic, "topics": topics, "ready": total, "filtered": filtered, "hidden": hidden, "list": chosen,
-		"keys": keys, "unreadable": scan.unreadable,
+		"keys": largestBacklogs(info, keys), "unreadable": scan.unreadable,
 	}, err
 }
 

@@ -13,7 +13,8 @@ import { queues } from "./queues.js";
 import { rates } from "./rates.js";
 import { resetButton } from "./reset.js";
 import { may } from "./rights.js";
-import { button, count, el, figure, note, number, span, table, toggle } from "./show.js";
+import { ownKeys, settingsOf } from "./rules.js";
+import { button, count, el, figure, number, span, table, toggle } from "./show.js";
 
 const fewTopics = 10; // a list of this length needs no filter
 
@@ -36,22 +37,16 @@ export async function group(query) {
     { title: "delayed", field: "delayed", class: "number", cell: (t) => count(t.delayed, address("delayed", { topic: t.topic })) },
     { title: "dead", field: "failed", class: "number", cell: (t) => count(t.failed, address("failed", { group: name, q: `topic:${t.topic}` }), "bad") },
   ].filter(Boolean);
-  const settings = [
-    { title: "setting", cell: (s) => s.name },
-    { title: "value", cell: (s) => (s.default ? s.value : el("b", {}, s.value)) },
-    { title: "source", cell: (s) => s.source || "-" },
-    { title: "meaning", class: "text", cell: (s) => s.meaning },
-  ];
   return {
     title: `Group ${name}`, top: topOf(g, query), filter: (query.q || g.list.found > fewTopics) && g.list,
     actions: [el("a", { href: address("tasks", { group: name }) }, "Tasks"), sendButton(g.list.rows[0]?.topic),
       may("manage group", name) ? [pauseButton(name, g.paused), resetButton(name), cancelManyButton(name)] : ""],
     content: [
       table(columns, g.list, query.q ? "no topic matches" : "The group has not read any topic yet."),
-      largestBacklogs(name, g.keys),
+      largestBacklogs(name, g.keys), ownKeys(name, g.own_keys),
       queues(name, g.queues), el("h2", {}, "Consumers"),
       members(name, g.members, "no consumer is connected", el("a", { href: address("consumers", { group: name }) }, "All consumers")),
-      measured(g), done(g.actions), el("h2", {}, "Settings"), table(settings, g.settings), note("Bold values differ from the default. ", el("code", {}, `leasemq group update ${name} --help`), " shows how to change them."),
+      measured(g), done(g.actions), settingsOf(name, g.settings),
     ],
     soon: rate.unknown,
   };
