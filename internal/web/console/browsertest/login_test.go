@@ -57,6 +57,7 @@ func TestNextUserSeesNothingOfThePreviousOne(t *testing.T) {
 	}
 	b.logIn("guest", "gu3st")
 	b.shows("log out guest")
+	b.open("failed?group=cards&each=1")
 	b.until(payloads)
 	if shown := eval[string](b, payloads); strings.Contains(shown, "onerror") {
 		t.Fatalf("guest sees %s", shown)

@@ -31,7 +31,6 @@ func TestAPersonSignalsAJobAndFollowsItsChildren(t *testing.T) {
 	<-suspensions
 	b.do(`dispatchEvent(new Event("renew"))`)
 	b.refresh()
-	b.release()
 	b.shows("250 open")
 	b.shows("The list shows 200 of 250.")
 	b.do(`document.querySelector('.steps td.name a').click()`)

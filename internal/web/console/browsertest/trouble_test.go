@@ -41,7 +41,7 @@ func TestOperatorWorksOnAFullDisk(t *testing.T) {
 	b.press("#buttons", "Drop all")
 	b.press("dialog", "Drop")
 	b.shows("dropped 3 messages")
-	b.show("ready?group=cards")
+	b.show("ready?group=cards&q=offset:4") // the leased job may be ready too, because its session has no client
 	b.wantJobs(w.Sent[4])
 }
 
