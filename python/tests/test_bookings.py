@@ -115,8 +115,23 @@ def test_concurrent_bookings_leave_the_loop_free_and_a_cancelled_one_gives_up_it
         async def run():
             await step.options(timeout=2, retries=0).arun("call", acall)
         """,
+        """
+        @app.task(topic="g", name="job", timeout=2, retries=0)
+        async def run():
+            await collect(acall)
+        """,
+        """
+        @app.task(topic="g", name="job", steps=True)
+        async def run():
+            await step.options(timeout=2, retries=0).arun("call", collect, acall)
+        """,
+        """
+        @app.task(topic="g", name="job", steps=True)
+        async def run():
+            await collect(lambda: step.options(timeout=2, retries=0).arun("call", acall))
+        """,
     ],
-    ids=["task", "step", "async step"],
+    ids=["task", "step", "async step", "swallowed in a task", "swallowed in a step", "swallowed around a step"],
 )
 def test_a_timeout_postpones_a_job_that_waits_for_its_first_booking(project, sender, source):
     use_twenty_units(project, sender)
@@ -135,6 +150,9 @@ def test_a_timeout_postpones_a_job_that_waits_for_its_first_booking(project, sen
         async def acall():
             async with asyncio.TaskGroup() as group:
                 group.create_task(asyncio.to_thread(call))
+
+        async def collect(function):
+            await asyncio.gather(function(), return_exceptions=True)
         """
         + source
     )

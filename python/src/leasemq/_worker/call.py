@@ -99,6 +99,7 @@ class Attempt(Link):
             None  # the job's entry in the list that a batch handler has returned
         )
         self._has_emitted = self._has_booked = False
+        self._postponements: dict[object, str] = {}  # why a booking was postponed, by its step, or by "" outside steps
 
     def __reduce__(self) -> tuple[object, ...]:
         return CopiedLink, ()
@@ -133,9 +134,21 @@ class Attempt(Link):
         line = {"type": "book", "job": self.number, "units": units} | _booking.running_function.get().fields(self)
         if (call := self.call) and call.subscription.batch and any(other._has_booked for other in call.attempts):
             line["has_booked"] = True
-        booking = yield from _booking.request(self._channel, line, lambda: self.cause or "cancelled")
+        try:
+            booking = yield from _booking.request(self._channel, line, lambda: self.cause or "cancelled")
+        except BookingPostponed as error:
+            self._postponements[line.get("step", "")] = str(error)
+            raise
         self._has_booked = True
         return booking
+
+    def take_postponement(self, step: str = "") -> BookingPostponed | None:
+        """Returns the postponement of a booking that a handler, or the function of a step, has swallowed.
+
+        asyncio.gather does that with return_exceptions. The function then returns although its call was never made.
+        """
+        reason = self._postponements.pop(step, None)
+        return None if reason is None else BookingPostponed(reason)
 
     def stop(self, cause: str, timeout_text: str = "") -> None:
         """Tells the handler to stop. Any thread may call it.
@@ -412,6 +425,10 @@ class Call:
 
     def _pass_to_hooks(self, ending: Ending) -> object:
         """Raises outside the except block, where an exception from a group keeps its own __context__."""
+        has_entries = self.subscription.batch and ending.result is not None  # they state the outcome of each job
+        for attempt in self.attempts:
+            if (postponement := attempt.take_postponement()) and ending.error is None and not has_entries:
+                ending.result, ending.error = None, choose(postponement)
         if steps := self.attempts[0].steps:
             steps.finish(ending.error)
             ending.error = steps.error_of_attempt(ending.error)

@@ -197,6 +197,9 @@ class Run:
         running_try.reset(self._try_token)
         if not raised and self._job and self._job._link.noticed:  # the function has given up
             self._job._raise_if_cancelled()
+        link = self._job._link if self._job else None
+        if not raised and isinstance(link, Attempt) and (postponement := link.take_postponement(self._name)):
+            raise postponement
 
     def _in_progress(self) -> AbstractContextManager[object, None]:
         return self._steps.in_progress(self._name) if self._steps else nullcontext()

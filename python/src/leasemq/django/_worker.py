@@ -83,16 +83,18 @@ class _DjangoTask(Definition):
         _tasks.update(
             result, status=TaskResultStatus.RUNNING, started_at=now, last_attempted_at=now, worker_ids=workers
         )
+        assert isinstance(job._link, Attempt)
         try:
             task_started.send(sender, task_result=result)
             value = self._call(result, job._link.steps)
+            if postponement := job._link.take_postponement():
+                raise postponement
             if job._link.steps:
                 job._link.steps.finish(None)
                 job._link.steps.check()  # the task may have swallowed a suspension
             value = normalize_json(value)
             data = check_result_size(to_json(value))
         except BaseException as error:
-            assert isinstance(job._link, Attempt)
             outcome = job._link.outcome_name(error)
             if outcome == "rejected" or (outcome == "failed" and job.is_last_attempt):
                 path = self.name_error(first_unexpected(reason_of(choose(error))))
