@@ -68,7 +68,7 @@ const group = protocol.GroupPlaceholder
 var reasons = [...]Reason{{
 	Set: Paused, Cause: "paused", Name: "a pause", demand: countNone,
 	Sentence: "the group " + group + " is paused",
-	Remedy:   "no job starts until leasemq group resume " + group,
+	Remedy:   "no job starts until the pause ends, or until leasemq group resume " + group,
 }, {
 	Set: NoConsumers, Cause: "no_consumers", Name: "no consumers",
 	Sentence: "no worker is connected",
