@@ -72,6 +72,19 @@ func (p *reporter) add(level slog.Level, what string, d *Delivery, cause, stack 
 	})
 }
 
+// addFailure logs the error or panic of the handler of j.
+func (p *reporter) addFailure(j *job) {
+	level, what, stack := slog.LevelWarn, "a handler failed", ""
+	if panicked, ok := j.outcome.err.(*panicError); ok {
+		level, what, stack = slog.LevelError, "panic in a handler", panicked.stack
+	} else if j.outcome.exhausted {
+		what = "a handler failed, and its message is dead because it has no retries left"
+	} else if j.outcome.kind == OutcomeRejected {
+		what = "a handler rejected a message"
+	}
+	p.add(level, what, j.d, j.outcome.reason, stack)
+}
+
 func (p *reporter) put(x event) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
