@@ -59,7 +59,7 @@ func TestKeysThatWaitForTheirRateStayWithinTheMemory(t *testing.T) {
 			if len(backlog.Reasons) != 1 || backlog.Reasons[0].Cause != "key_memory" || r.c.inspectJob(r.lastJob).HoldupCause != "key_memory" {
 				t.Errorf("the backlog is held up by %+v, and its last job by %q", backlog.Reasons, r.c.inspectJob(r.lastJob).HoldupCause)
 			}
-			if n := strings.Count(r.lines.String(), "keys that wait for their rate"); n != 1 {
+			if n := strings.Count(r.lines.String(), "keys with recent starts or bookings"); n != 1 {
 				t.Errorf("the log has %d warnings:\n%s", n, r.lines)
 			}
 

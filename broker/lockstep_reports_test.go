@@ -216,7 +216,9 @@ func (d *lockstep) addGroupMetrics(groups []string, before map[string]uint64) ma
 
 func (d *lockstep) expectedMetrics(group, topic string) GroupFigures {
 	f := GroupFigures{Group: group, Topic: topic, Dead: uint64(len(d.m.deadPlaces(group, topic)))}
-	f.MaxRate, f.RatePerMs = d.m.groups[group].rules.MaxRate, d.m.groups[group].rules.RatePerMs
+	rules := d.m.groups[group].rules
+	f.MaxRate, f.RatePerMs, f.Burst, f.KeyBurst = rules.MaxRate, rules.RatePerMs, rules.Burst, rules.KeyBurst
+	f.BudgetPerMs, f.KeyBudgetPerMs = rules.BudgetPerMs, rules.KeyBudgetPerMs
 	for _, s := range d.m.sessions {
 		if s.group == group && d.isLive(s.id) {
 			f.Sessions++

@@ -108,6 +108,9 @@ func TestEveryGroupOptionIsARule(t *testing.T) {
 		default:
 			v.SetInt(7)
 		}
+		if o.Budget+o.KeyBudget != 0 {
+			o.BudgetPer, o.KeyBudgetPer = time.Minute, time.Minute
+		}
 		if r, err := o.rules(protocol.OpCreateGroup); err != nil || r == (protocol.GroupRules{}) {
 			t.Errorf("%s gives %+v, %v", options.Field(i).Name, r, err)
 		}

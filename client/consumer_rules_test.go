@@ -27,6 +27,9 @@ func TestAConsumerCanStateEveryRuleThatPythonCan(t *testing.T) {
 					options.FieldByName(fields.Field(j).Name).SetInt(5)
 				}
 			}
+			if period := options.FieldByName(name + "Per"); period.IsValid() { // and a budget its period
+				period.SetInt(int64(time.Minute))
+			}
 			want := uint64(1)
 			switch option.Interface().(type) {
 			case time.Duration:

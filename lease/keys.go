@@ -185,18 +185,12 @@ func (t *Table) WaitsForKey(slot uint32, queue uint16, offset uint64) bool {
 	return l != 0 && t.Keys.IsHeldBack(l, offset)
 }
 
-// KeyPauseEndMs returns when the pause of a key ends for which a due message waits, or 0; see keytable.OwnLimit.
-func (t *Table) KeyPauseEndMs(slot uint32, queue uint16, offset uint64) uint64 {
+// KeyOfDue returns the group and the hash of the key for which a due message waits, or zeros if it has none.
+func (t *Table) KeyOfDue(slot uint32, queue uint16, offset uint64) (group uint32, hash uint64) {
 	if l := t.keyQueueOfDue(slot, queue, offset); l != 0 {
-		return t.Keys.PauseEndMs(t.Keys.KeyOf(l))
+		return t.Keys.KeyOf(l)
 	}
-	return 0
-}
-
-// IsKeyAtBudget reports whether the budget of a due message's key lets no job start.
-func (t *Table) IsKeyAtBudget(slot uint32, queue uint16, offset uint64) bool {
-	l := t.keyQueueOfDue(slot, queue, offset)
-	return l != 0 && t.Keys.IsAtBudget(t.Keys.KeyOf(l))
+	return 0, 0
 }
 
 // keyQueueOfDue returns the key queue of a message that is due, or 0 if it has none.

@@ -488,7 +488,7 @@ func TestPopAwaitsTheEndOfAHoldOnNewKeys(t *testing.T) {
 		if n := strings.Count(r.stdout, "\n"); n != numKeys {
 			t.Errorf("pop has printed %d messages, want %d", n, numKeys)
 		}
-		if !strings.Contains(b.log.String(), "keys that wait for their rate") {
+		if !strings.Contains(b.log.String(), "keys with recent starts or bookings") {
 			t.Error("the keys have not reached the limit")
 		}
 	})

@@ -73,7 +73,8 @@ func (ws *Waits) explainDue(w *wait, d *draft, sub *lease.Sub, nowMs int64) {
 
 // keyPauseText says how long the key of a job stays paused, in whole seconds. It is empty if the pause has no end.
 func (ws *Waits) keyPauseText(w *wait, sub *lease.Sub) string {
-	leftMs := ws.KeyPauseLeft(ws.State.Leases.KeyPauseEndMs(sub.Slot, w.found.Queue, w.found.Offset))
+	leases := ws.State.Leases
+	leftMs := ws.KeyPauseLeft(leases.Keys.PauseEndMs(leases.KeyOfDue(sub.Slot, w.found.Queue, w.found.Offset)))
 	if leftMs == protocol.PauseForever {
 		return ""
 	}
@@ -86,8 +87,9 @@ func (ws *Waits) queueFactsOfJob(w *wait, d *draft, sub *lease.Sub, limits *hold
 	all := node.QueueFacts(&pos, pos.Next+uint64(pos.Ahead), 0)
 	q := holdup.Queue{Leased: all.Leased, Unsettled: all.Unsettled}
 	if d.State == protocol.JobBlocked {
-		q.Blocked, q.KeyPaused = 1, ws.State.Leases.KeyPauseEndMs(sub.Slot, w.found.Queue, w.found.Offset) != 0
-		q.KeyAtBudget = ws.State.Leases.IsKeyAtBudget(sub.Slot, w.found.Queue, w.found.Offset)
+		group, key := ws.State.Leases.KeyOfDue(sub.Slot, w.found.Queue, w.found.Offset)
+		keys := ws.State.Leases.Keys
+		q.Blocked, q.KeyPaused, q.KeyAtBudget = 1, keys.PauseEndMs(group, key) != 0, keys.IsAtBudget(group, key)
 		return q
 	}
 	q.Ready = 1
