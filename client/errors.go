@@ -143,12 +143,43 @@ func (e *StatusError) suggestRemedy(x *call, version uint8) {
 	case e.Reason == ReasonUnknownOpcode:
 		e.remedy = "; the broker is older than this client, and does not know the call"
 	case e.Status == StatusUnsupported && protocol.ReasonUnknownOpcode.Known(version) == protocol.ReasonNone:
-		e.remedy = "; the broker is older than this client, and may not know the call"
+		if flags := rulesBeyondVersion(x, version); len(flags) > 0 { // the broker can only name their numbers
+			e.Message = "these group rules need a broker of version 0.13 or later: " + strings.Join(flags, ", ") +
+				"; upgrade the broker first"
+		} else {
+			e.remedy = "; the broker is older than this client, and may not know the call"
+		}
 	case x.header.Flags&protocol.FlagCreate == 0:
 		if kind, name := missingName(x, e.Status); name != "" {
 			e.remedy = fmt.Sprintf(`; to create it, run "leasemq %s create %s", or set Create in leasemq's Go client`, kind, name)
 		}
 	}
+}
+
+// rulesBeyondVersion returns the flags of the group rules in x that a version of the protocol lacks.
+func rulesBeyondVersion(x *call, version uint8) (flags []string) {
+	var (
+		declare protocol.DeclareRequest
+		put     protocol.PutRulesRequest
+		group   protocol.GroupRequest
+		rules   protocol.GroupRules
+	)
+	body := x.frame.b[protocol.HeaderBytes:]
+	switch op := x.op(); {
+	case op == protocol.OpDeclare && declare.Decode(body) == nil:
+		rules, _ = protocol.RulesOf(append(declare.Profile, declare.Rules...))
+	case op == protocol.OpPutRules && put.Decode(body) == nil:
+		_, rules, _ = put.Rules()
+	case (op == protocol.OpCreateGroup || op == protocol.OpUpdateGroup) && group.Decode(body) == nil:
+		rules = group.Rules
+	}
+	known := rules.Known(version, protocol.FeatureRuleList)
+	for _, v := range rules.Values() {
+		if rule := protocol.RuleNumbered(v.Number); rule.Get(&known) == 0 {
+			flags = append(flags, rule.Flag)
+		}
+	}
+	return flags
 }
 
 // missingName returns the topic or group whose absence status reports, if x could have asked for its creation.
