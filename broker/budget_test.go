@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/internal/storage/journal"
+	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -202,4 +203,35 @@ func TestAKeyIsForgottenWhenItsRateAndItsBudgetHaveRecovered(t *testing.T) {
 	if memory() != ofOneKey {
 		t.Errorf("%d bytes remain, want the %d of one key", memory(), ofOneKey)
 	}
+}
+
+func TestABookingThatAFullDiskRefusesUsesNoUnits(t *testing.T) {
+	const segment = 1 << 20
+	r, disk := onHalfFullDisk(t, noReserve{unsyncedFS{mmaplog.OS}}, segment)
+	c, s := r.budgeted(100, 0)
+	c.sendKeys("a", "a")
+	_, held := c.take(s, 2)
+	free := disk.free.Swap(segment / 16)
+	r.clean()
+	whole := &protocol.BookRequest{Session: s, Units: 100, Key: "a", Receipt: held[0]}
+	if status, _ := c.refusal(protocol.OpBook, whole); status != protocol.StoreFull {
+		t.Fatalf("a booking on a full disk: %s", status)
+	}
+	disk.free.Store(free)
+	r.clean()
+	c.books(s, held[0], "a", 100)
+	c.waitsToBook(s, held[1], "a", 1)
+}
+
+func TestTheRequestOfVersion012KeepsTheBudgetOfAKeyUnlessItDeletes(t *testing.T) {
+	r := newRig(t, nil)
+	c, s := r.budgeted(0, 0)
+	c.changeKey(protocol.ChangeLimitsRequest{SetBudget: true, Budget: 100, BudgetPeriodMs: minuteMs})
+	c.sendKeys("a")
+	_, held := c.take(s, 1)
+	c.pauseKey("a", true)
+	large := &protocol.BookRequest{Session: s, Units: 101, Key: "a", Receipt: held[0]}
+	c.wantRefusal(protocol.OpBook, large, protocol.LimitExceeded, "100/m")
+	c.pauseKey("a", false)
+	c.books(s, held[0], "a", 101)
 }

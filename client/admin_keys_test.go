@@ -2,7 +2,9 @@ package client
 
 import (
 	"reflect"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -36,4 +38,20 @@ func TestAnOlderBrokerGetsBothLimitsOfAKey(t *testing.T) {
 			t.Errorf("%s: got %+v, want %+v", name, got, x.want)
 		}
 	}
+}
+
+func TestAnOlderBrokerGetsNoLimitOfAKeyWithoutItsBudget(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		b.set(func() { b.hello.Version = 2 })
+		c, p := b.client(Options{})
+		result := make(chan error, 1)
+		limit := KeyLimit{Running: new(5), Budget: 100, BudgetPer: time.Minute}
+		go func() { result <- c.SetKeyLimit(t.Context(), "g", "a", limit) }()
+		p.refuse(p.expect(protocol.OpChangeLimits, nil), protocol.Unsupported, "the opcode is not served")
+		err := within(result) // any further request would stay unanswered
+		wantErr(t, err, ErrUnsupported)
+		if !strings.Contains(err.Error(), "the budget of a key needs version 0.13") {
+			t.Errorf("got %v", err)
+		}
+	})
 }

@@ -43,12 +43,14 @@ func TestAChildInheritsTheOrderKeyIfItsGroupLimitsKeys(t *testing.T) {
 		want    string
 		sentKey string
 	}{
-		"fair":        {client.GroupOptions{Fair: true}, inherited, "acme"},
-		"one per key": {client.GroupOptions{MaxPerKey: 1}, inherited, "acme"},
-		"a key rate":  {client.GroupOptions{MaxKeyRate: 5}, inherited, "acme"},
-		"no rules":    {client.GroupOptions{}, none, ""},
-		"only a rate": {client.GroupOptions{MaxRate: 5}, none, ""},
-		"ordered":     {client.GroupOptions{Ordered: true, MaxKeyRate: 5}, none, ""},
+		"fair":          {client.GroupOptions{Fair: true}, inherited, "acme"},
+		"one per key":   {client.GroupOptions{MaxPerKey: 1}, inherited, "acme"},
+		"a key rate":    {client.GroupOptions{MaxKeyRate: 5}, inherited, "acme"},
+		"a key budget":  {client.GroupOptions{KeyBudget: 5, KeyBudgetPer: time.Minute}, inherited, "acme"},
+		"only a budget": {client.GroupOptions{Budget: 5, BudgetPer: time.Minute}, none, ""},
+		"no rules":      {client.GroupOptions{}, none, ""},
+		"only a rate":   {client.GroupOptions{MaxRate: 5}, none, ""},
+		"ordered":       {client.GroupOptions{Ordered: true, MaxKeyRate: 5}, none, ""},
 	} {
 		test := func(w *world) {
 			w.state(x.rules)

@@ -20,6 +20,20 @@ func TestRulesAsOptions(t *testing.T) {
 	}
 }
 
+func TestTheActionLogShowsTheBudgetOfAKey(t *testing.T) {
+	for want, r := range map[string]protocol.ChangeLimitsRequest{
+		"--budget 90000/m":              {Budget: 90_000, BudgetPeriodMs: 60_000},
+		"--budget -1":                   {Budget: protocol.UnlimitedUnits},
+		"--budget 5/s --resume":         {Budget: 5, BudgetPeriodMs: 1000, PauseMs: protocol.EndPause},
+		"--running 2 --budget 5/s":      {Running: 2, Budget: 5, BudgetPeriodMs: 1000, PauseMs: protocol.EndPause},
+		"--budget 5/s --pause --for 1s": {Budget: 5, BudgetPeriodMs: 1000, PauseMs: 1000},
+	} {
+		if got := limitOptions(&r); got != want {
+			t.Errorf("%q, want %q", got, want)
+		}
+	}
+}
+
 // Who adds a request decides whether it is an action, which the log of actions notes, or not: then it stands here.
 func TestEveryRequestIsAnActionOrNot(t *testing.T) {
 	reads := []protocol.Opcode{

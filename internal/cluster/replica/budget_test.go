@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -47,6 +48,27 @@ func (p *provider) tokensSince(from time.Time) (tokens int) {
 		}
 	}
 	return tokens
+}
+
+func TestAClusterOfAnOlderFormatRefusesBudgets(t *testing.T) {
+	t.Parallel()
+	tell(t, inUpgrade, func(t *testing.T, s *story) {
+		s.wantFormat(15)
+		must(t, s.Client.CreateGroupWith(s.ctx, "calls", client.GroupOptions{}))
+		ofKey := client.KeyLimit{Running: new(5), Budget: 9, BudgetPer: time.Minute}
+		ofGroup := client.GroupOptions{KeyBudget: 9, KeyBudgetPer: time.Minute}
+		for what, err := range map[string]error{
+			"a key":   s.Client.SetKeyLimit(s.ctx, "calls", "a", ofKey),
+			"a group": s.Client.UpdateGroupWith(s.ctx, "calls", ofGroup),
+		} {
+			if !errors.Is(err, client.ErrUnsupported) || !strings.Contains(err.Error(), "version 0.13") {
+				t.Errorf("the budget of %s: %v", what, err)
+			}
+		}
+		if keys, err := s.Client.Keys(s.ctx, "calls"); err != nil || len(keys) > 0 {
+			t.Errorf("the key has got a part of its limits: %+v, %v", keys, err)
+		}
+	})
 }
 
 // sendPrompts sends jobs whose bodies have their tokens, their latency on the way to the provider, and the time.
