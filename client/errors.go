@@ -146,6 +146,7 @@ func (e *StatusError) suggestRemedy(x *call, version uint8) {
 		if flags := rulesBeyondVersion(x, version); len(flags) > 0 { // the broker can only name their numbers
 			e.Message = "these group rules need a broker of version 0.13 or later: " + strings.Join(flags, ", ") +
 				"; upgrade the broker first"
+			e.Detail = 0
 		} else {
 			e.remedy = "; the broker is older than this client, and may not know the call"
 		}
