@@ -12,7 +12,10 @@ import pytest
 from conftest import wait_for
 
 import leasemq
+from leasemq._app import Batch
 from leasemq._worker import freeze
+from leasemq._worker.call import Attempt
+from leasemq._worker.jobqueue import BatchQueue
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="it finds the worker's processes in /proc")
 
@@ -121,3 +124,15 @@ def test_the_gate_asks_again_after_a_second_freeze_and_never_for_a_throttled_pro
     assert (gate.is_open(), len(syncs)) == (False, 2)
     gate.note_synced()
     assert (gate.is_open(), len(syncs)) == (True, 2)
+
+
+def test_the_held_jobs_of_a_failed_batch_still_run_one_by_one():
+    queue = BatchQueue(Batch(size=10, wait_seconds=0))
+    first, second, fresh = (object.__new__(Attempt) for _ in range(3))
+    batches = queue.calls()
+    queue.isolate([first, second])
+    queue.put(fresh)
+    held = [*next(batches), *next(batches), *next(batches)]
+    queue.put_back(held)
+    for expected in [first, second, fresh]:
+        assert next(batches) == [expected]

@@ -78,6 +78,7 @@ class Attempt(Link):
     """A job in this process."""
 
     is_synced = False  # a FreezeGate has held the job, and let it go
+    is_isolated = False  # its batch has failed, so it runs again by itself
 
     def __init__(self, channel: Reporter, subscription: Subscription, line: dict[str, Any]) -> None:
         self._channel = channel

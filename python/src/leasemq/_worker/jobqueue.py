@@ -50,13 +50,16 @@ class BatchQueue:
     def put_back(self, attempts: list[Attempt]) -> None:
         """Returns jobs whose batch has not started. They have waited already, so the next batch is due at once."""
         with self._changed:
-            self._jobs.extendleft(reversed(attempts))
-            self._is_due = True
+            for attempt in reversed(attempts):
+                (self._isolated if attempt.is_isolated else self._jobs).appendleft(attempt)
+                self._is_due |= not attempt.is_isolated
             self._changed.notify()
 
     def isolate(self, attempts: list[Attempt]) -> None:
         """Makes each job a batch of its own, ahead of all other jobs."""
         with self._changed:
+            for attempt in attempts:
+                attempt.is_isolated = True
             self._isolated += attempts
             self._changed.notify()
 
