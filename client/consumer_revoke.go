@@ -41,7 +41,9 @@ func (c *Client) leaseChanged(m protocol.LeaseChanged) {
 	switch {
 	case run == nil:
 	case m.ExtendMs == 0:
-		lease := protocol.Cancelled{Session: m.Session, Token: m.Token, Queue: m.Queue, Offset: m.Offset, Topic: m.Topic}
+		lease := protocol.Cancelled{
+			Session: m.Session, Token: m.Token, Queue: m.Queue, Offset: m.Offset, Topic: m.Topic,
+		}
 		run.revoke(lease, ErrReleased)
 	default:
 		go run.extended(&m, at)

@@ -18,7 +18,7 @@ import (
 // freeze must count as waiting, even if the job has spent it in the socket.
 
 const (
-	// minFreeze is how long the process must not have run. It exceeds the 100 ms for which a CPU quota usually stops it.
+	// minFreeze is how long the process must not have run. It exceeds the 100 ms of a CPU quota's usual period.
 	minFreeze = 500 * time.Millisecond
 	// freezeTick is how often an idle process notes that it runs. A freeze of minFreeze less this time may count too.
 	freezeTick = minFreeze / 2

@@ -13,8 +13,8 @@ import (
 	"testing"
 )
 
-// embeddingParts lists the types that embed *Leader, and so are one object with it. The list may only shrink. Give a new
-// subject a package of its own, with an interface for what it needs, as waitlist and stalls have.
+// embeddingParts lists the types that embed *Leader, and so are one object with it. The list may only shrink. Give a
+// new subject a package of its own, with an interface for what it needs, as waitlist and stalls have.
 var embeddingParts = []string{
 	"admin", "leases", "planner", "pops", "sessions", "subscriptions", "ticker", "unsentAnswers",
 }

@@ -169,7 +169,8 @@ func (sb *subscriptions) open(
 		start = nil
 	} else {
 		var err error
-		if sub, err = sb.declarations.SubscribeForPop(group, topicSlot, filter, sb.fitStarts(start.offsets, topicSlot)); err != nil {
+		if sub, err = sb.declarations.SubscribeForPop(group, topicSlot, filter,
+			sb.fitStarts(start.offsets, topicSlot)); err != nil {
 			return sub, err
 		}
 	}

@@ -121,7 +121,8 @@ func Handover(ctx context.Context, o HandoverOptions) (r HandoverReport, err err
 	}
 	defer crew.Close()
 
-	o.Say(fmt.Sprintf("workers take jobs under leases of %v; a session is lost after %v of silence", o.Lease, o.Timeout))
+	o.Say(fmt.Sprintf("workers take jobs under leases of %v; a session is lost after %v of silence",
+		o.Lease, o.Timeout))
 	if err := r.cut(ctx, o, crew, broker.Addr); err != nil {
 		return r, err
 	}

@@ -178,7 +178,8 @@ func (dc *Declarations) groupOf(o *request.Request, r *declareRequest) (g heartb
 func (dc *Declarations) noteWorker(c *claim) {
 	s, _ := dc.state.Sessions.Session(c.Session)
 	rec := codec.Worker{Session: s.ID, MaxFailures: c.rules.Stated.MaxFailures}
-	if stored, ok := dc.state.Sessions.Worker(s.Slot); dc.log.Format() >= codec.WorkersFormat && (!ok || stored != rec) {
+	if stored, ok := dc.state.Sessions.Worker(s.Slot); dc.log.Format() >= codec.WorkersFormat &&
+		(!ok || stored != rec) {
 		dc.write(s.Group, node.SmallRecordBytes, func() { dc.log.Append(&rec) })
 	}
 	if dc.bySession[s.ID] == nil {
@@ -217,7 +218,8 @@ func (dc *Declarations) add(c *claim, session uint64, untilMs int64) bool {
 	dc.bySession[session] = c
 	c.numSessions++
 	group.numDeclared++
-	dc.decideAt(group, dc.log.NowMs()) // the session may have been the last that was unknown, to the claims on other topics
+	// The session may have been the last that was unknown, to the claims on other topics.
+	dc.decideAt(group, dc.log.NowMs())
 	return true
 }
 

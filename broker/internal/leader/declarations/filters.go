@@ -28,7 +28,8 @@ func (dc *Declarations) decideTopic(o *request.Request, group uint32, topic stri
 		dc.write(group, node.SmallRecordBytes, func() {
 			dc.admin.ReplaceFilter(&sub, wider)
 			dc.noteChange(o, actionlog.Entry{
-				Action: "group filter", Group: dc.state.Sessions.GroupName(group), Topic: topic, Details: "adds " + strings.Join(added, ","),
+				Action: "group filter", Group: dc.state.Sessions.GroupName(group), Topic: topic,
+				Details: "adds " + strings.Join(added, ","),
 			})
 		})
 	}
@@ -125,7 +126,8 @@ func (dc *Declarations) ClaimFilter(group, topic uint32) {
 // setFilterSource stores who has set the filter of a group on a topic. The caller has reserved room for the record.
 func (dc *Declarations) setFilterSource(group, topic uint32, source protocol.Source) {
 	rec := codec.Sources{Group: group, Topic: topic, Entries: []codec.SourceEntry{{Kind: uint8(source)}}}
-	if source != protocol.SourceOperator && dc.log.Format() < codec.WorkersFormat { // there, every entry is an operator's
+	// In older formats, every entry is an operator's.
+	if source != protocol.SourceOperator && dc.log.Format() < codec.WorkersFormat {
 		source, rec.Entries = protocol.SourceStored, nil
 	}
 	if dc.state.Sources.OfFilter(group, topic) != source {

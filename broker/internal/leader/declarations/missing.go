@@ -26,7 +26,8 @@ func (dc *Declarations) prepareTopic(o *request.Request, c *claim) error {
 		return refusalWith(dc.missingCommands(c), o, c.Topic)
 	case !exists:
 		o.Create = c.Create
-		dc.admin.CreateTopic(o, c.Topic, c.Priorities) // after a refusal, the first pop creates the topic or says why not
+		// After a refusal, the first pop creates the topic or says why not.
+		dc.admin.CreateTopic(o, c.Topic, c.Priorities)
 		return nil
 	}
 	for _, s := range c.Schedules {

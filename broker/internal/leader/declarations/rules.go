@@ -42,7 +42,9 @@ func (dc *Declarations) StoreSources(id uint32, rules *declared.Group) {
 // consume all of the group's topics can ack all of its jobs anyway. Format 15 cannot store the limits that such a user
 // must not loosen.
 func (dc *Declarations) rightToGroup(o *request.Request, id uint32, topic string) declared.Right {
-	manage := request.Right{Action: protocol.MayManage, Of: protocol.NamesOfGroups, Name: dc.state.Sessions.GroupName(id)}
+	manage := request.Right{
+		Action: protocol.MayManage, Of: protocol.NamesOfGroups, Name: dc.state.Sessions.GroupName(id),
+	}
 	if manage.HeldBy(o.User) {
 		return declared.MayManage
 	}
@@ -53,7 +55,8 @@ func (dc *Declarations) rightToGroup(o *request.Request, id uint32, topic string
 		topicSlot := dc.state.Topics.SlotOf(dc.state.Leases.At(subSlot).Topic)
 		return !codec.IsUnsubscribed(dc.state.Leases.Filter(subSlot)) && !mayConsume(dc.state.Topics.Name(topicSlot))
 	}
-	if dc.log.Format() < codec.WorkersFormat || !mayConsume(topic) || slices.ContainsFunc(dc.state.Leases.Subs.OfGroup(id), isForeign) {
+	if dc.log.Format() < codec.WorkersFormat || !mayConsume(topic) ||
+		slices.ContainsFunc(dc.state.Leases.Subs.OfGroup(id), isForeign) {
 		return declared.NoRight
 	}
 	return declared.MayConsumeAll
@@ -70,7 +73,8 @@ func (dc *Declarations) MaxFailuresOf(s *heartbeat.Session, g *heartbeat.Group) 
 		stated = c.rules.Stated.MaxFailures
 	}
 	switch {
-	case stated == 0, stated == g.Rules.Limits.Failures, declared.IsSetByOperator(dc.state.Sources.OfRules(g.ID), maxFailuresRule.Number):
+	case stated == 0, stated == g.Rules.Limits.Failures,
+		declared.IsSetByOperator(dc.state.Sources.OfRules(g.ID), maxFailuresRule.Number):
 		return g.Rules.Limits.Failures
 	case uint64(stated) == maxFailuresRule.Unlimited:
 		return 0
@@ -141,7 +145,9 @@ func (dc *Declarations) applyRules(o *request.Request, id uint32, workers declar
 		}
 		if update != (protocol.GroupRules{}) {
 			dc.admin.ReplaceRules(&g, update.Merge(g.Rules.GroupRules), update.Names())
-			dc.noteChange(o, actionlog.Entry{Action: "group update", Group: dc.state.Sessions.GroupName(id), Details: update.Flags()})
+			dc.noteChange(o, actionlog.Entry{
+				Action: "group update", Group: dc.state.Sessions.GroupName(id), Details: update.Flags(),
+			})
 		}
 	})
 }

@@ -51,7 +51,9 @@ func (dc *Declarations) DecideTasks(o *request.Request, topic string) {
 	if !exists || len(claims) == 0 {
 		return
 	}
-	t := topicClaims{Declarations: dc, request: o, name: topic, id: dc.state.Topics.At(slot).ID, group: claims[0].key.group}
+	t := topicClaims{
+		Declarations: dc, request: o, name: topic, id: dc.state.Topics.At(slot).ID, group: claims[0].key.group,
+	}
 	t.hasUnknown = t.awaitsOtherGroup()
 	byTask := map[string]*taskClaims{}
 	for _, c := range claims {
@@ -161,12 +163,14 @@ func (t *topicClaims) decideSchedule(task string, x *taskClaims, stored *state.S
 func (t *topicClaims) decideGroups(task string, x *taskClaims, schedule *state.Schedule) {
 	rec := codec.TaskGroups{Topic: t.id, TagHash: codec.TagHash(task)}
 	current := t.state.TaskGroups.Of(t.id, rec.TagHash)
-	rec.Groups = slices.DeleteFunc(slices.Clone(current), func(id uint32) bool { return !t.Declarations.hasUnknown(id) })
+	rec.Groups = slices.DeleteFunc(slices.Clone(current),
+		func(id uint32) bool { return !t.Declarations.hasUnknown(id) })
 	rule, _ := t.state.Topics.StoredUniqueRule(t.id, task)
 	if x.freesKeyEarly || rule.Until != protocol.UniqueUntilWindow || schedule != nil && schedule.SkipIfOpen {
 		rec.Groups = slices.Compact(slices.Sorted(slices.Values(append(rec.Groups, x.groups...))))
 	}
-	if len(rec.Groups) > codec.MaxTaskGroups || len(current) == 0 && t.state.TaskGroups.Len() >= protocol.MaxUniqueRules {
+	if len(rec.Groups) > codec.MaxTaskGroups ||
+		len(current) == 0 && t.state.TaskGroups.Len() >= protocol.MaxUniqueRules {
 		rec.Groups = nil
 	}
 	if t.log.Format() >= codec.TaskGroupsFormat && !slices.Equal(rec.Groups, current) {

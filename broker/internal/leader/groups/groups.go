@@ -125,7 +125,9 @@ func (gs *Groups) checkKeepResults(ms uint64) error {
 
 // writeRules appends the record that creates a group or replaces its rules old. inForce is the set of rules that
 // requests have set explicitly.
-func (gs *Groups) writeRules(op codec.Op, id uint32, name string, old, rules protocol.GroupRules, inForce protocol.RuleSet) {
+func (gs *Groups) writeRules(
+	op codec.Op, id uint32, name string, old, rules protocol.GroupRules, inForce protocol.RuleSet,
+) {
 	hadKeyRules := gs.State.Leases.Keys.HasKeyRules(id)
 	gs.Tx.Append(heartbeat.GroupRecord(op, id, name, &rules, inForce))
 	gs.leader.RulesWritten(id, op, &old, &rules, hadKeyRules)

@@ -57,7 +57,9 @@ func (sl *List) storeShards(next *state.Shards) {
 }
 
 // storeShardsIfKeysCanMove takes the lock. Only one call may run at a time, because the sender has one watcher.
-func (sl *List) storeShardsIfKeysCanMove(client request.Client, next *state.Shards, need journal.Need, isDryRun bool) error {
+func (sl *List) storeShardsIfKeysCanMove(
+	client request.Client, next *state.Shards, need journal.Need, isDryRun bool,
+) error {
 	var check *keymove.Check
 	var old *state.Shards
 	sl.Hold(func(*journal.Tx) {

@@ -96,7 +96,8 @@ func Stating[R any](
 		before := tp.Log.Appended()
 		handle(o, r)
 		// Once a part is appended, the rest must not be refused.
-		if forMs != 0 && o.Status == protocol.OK && (tp.Log.Appended() != before || tp.Tx.Admit(node.NewState(node.SmallRecordBytes)) == nil) {
+		if forMs != 0 && o.Status == protocol.OK &&
+			(tp.Log.Appended() != before || tp.Tx.Admit(node.NewState(node.SmallRecordBytes)) == nil) {
 			tp.leader.NoteStatedTime(topic, forMs, !exists)
 		}
 	}
@@ -227,7 +228,9 @@ func (tp *Topics) ForMessages(o *request.Request, name string, priorities bool) 
 	}
 	x := tp.State.Topics.At(slot)
 	tp.Tx.Append(x.RulesRecord(x.Rules.With(put.Rules), x.Queues))
-	tp.Tx.Append(&codec.Topic{Op: codec.OpUpdate, ID: x.ID, Queues: queues, UniqueKeyMs: x.UniqueKeyMs, Name: []byte(name)})
+	tp.Tx.Append(&codec.Topic{
+		Op: codec.OpUpdate, ID: x.ID, Queues: queues, UniqueKeyMs: x.UniqueKeyMs, Name: []byte(name),
+	})
 	tp.AddQueues(slot)
 	return slot, nil
 }
