@@ -63,7 +63,7 @@ func TestQuestionIsOpenDuringAChangeOfLeader(t *testing.T) {
 	b.wantLoginForm("nothing came of that dialog")
 
 	b.logIn("guest", "gu3st") // who must not get the address of ada
-	b.until(`document.title.startsWith("Overview")`)
+	b.shows("log out guest")
 	if got := eval[string](b, "location.hash + JSON.stringify(history.state)"); got != `#/{"user":"guest"}` {
 		t.Errorf("the next user has the address and the state %s", got)
 	}
