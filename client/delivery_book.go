@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/worktime"
 	"github.com/leasemq/leasemq/protocol"
 )
 
@@ -29,11 +30,11 @@ const (
 // them. Call it with an estimate before a call to a provider, and pass the real number to Booking.Correct afterwards.
 // With steps, call it inside the function of the step that makes that call, and pass the context of that function.
 //
-// The wait counts as progress, and lasts through restarts of the broker. It uses no try: after half of the time that is
-// left until the deadline of ctx or the last possible end of the lease, Book returns an error that wraps ErrPostpone.
-// Return that error, and the broker starts the job again when the budget covers it. The same happens at a graceful
-// shutdown. Neither applies once the handler or the step has been granted a booking, because a postponement would
-// repeat a paid call.
+// The wait counts as progress, lasts through restarts of the broker, and does not count for the timeout of a task or
+// a step. Another deadline of ctx, and the last possible end of the lease, cannot move. After half of the time until
+// those, Book returns an error that wraps ErrPostpone. Return that error, and the broker starts the job again when the
+// budget covers it, without using a try. The same happens at a graceful shutdown. Neither applies once the handler or
+// the step has been granted a booking, because a postponement would repeat a paid call.
 //
 // Book succeeds at once for 0 units, without a budget, and in RunAssigned. With Session.Pop, the caller has to extend
 // the lease meanwhile.
@@ -138,6 +139,7 @@ type bookingWait struct {
 
 // run returns protocol.BookAnswer.AtMs when the booking is granted.
 func (w *bookingWait) run(ctx context.Context) (atMs uint64, err error) {
+	defer worktime.Pause(ctx)()
 	waiting, stop := context.WithCancelCause(ctx)
 	var watcher sync.WaitGroup
 	watcher.Go(func() { stop(w.watch(waiting)) })

@@ -35,9 +35,29 @@ func TestStepThatWaitsForBudgetUsesNoTryAndRepeatsNoEarlierStep(t *testing.T) {
 			return "done", w.bookInStep(ctx, "second", 60)
 		})
 		w.wantResult(job, "done")
-		w.wantCount("parent", 2)
+		w.wantCount("parent", 1)
 		w.wantCount("first", 1)
 		w.wantCount("second", 1)
+	})
+}
+
+func TestAWaitForBudgetDoesNotCountForTheTimeoutOfAStepThatHasBookedBefore(t *testing.T) {
+	onBroker(t, func(w *world) {
+		w.rules = client.GroupOptions{Budget: 100, BudgetPer: time.Minute}
+		job := w.start(func(ctx context.Context) (string, error) {
+			return step.Try(ctx, "two calls", func(ctx context.Context) (string, error) {
+				for range 2 {
+					if _, err := task.Delivery(ctx).Book(ctx, 90); err != nil {
+						return "", err
+					}
+					w.count("call")
+					time.Sleep(4 * time.Second)
+				}
+				return "done", ctx.Err()
+			}, step.Timeout(10*time.Second), step.Retries(0))
+		})
+		w.wantResult(job, "done")
+		w.wantCount("call", 2)
 	})
 }
 

@@ -25,7 +25,8 @@ func settingsOf(options []Option) (s settings) {
 }
 
 // Timeout limits Receive, Call, Gather and All to d from when the step first began, as in Wait. The children that have not
-// ended by then are cancelled. In Try, it cancels the context of each call of the function after d.
+// ended by then are cancelled. In Try, it cancels the context of each call of the function after d, not
+// counting the time in which Delivery.Book waits.
 func Timeout(d time.Duration) Option { return func(s *settings) { s.timeout = passedIfNegative(d) } }
 
 // Retries allows the function of Try n retries, from 0 to 253. It replaces the task's limit, but not the group's.

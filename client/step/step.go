@@ -16,6 +16,7 @@ import (
 	"github.com/leasemq/leasemq/client/internal/taskjson"
 	"github.com/leasemq/leasemq/client/task"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/worktime"
 	"github.com/leasemq/leasemq/internal/work/attempt"
 	"github.com/leasemq/leasemq/internal/work/declare"
 )
@@ -181,9 +182,9 @@ func runAndSave[T any](ctx context.Context, a *attempt.Call, name string, f func
 		call := func() { callMarked(a.Mark(), func() { value, try.Err = f(ctx) }) }
 		if s.timeout > 0 {
 			var release context.CancelFunc
-			ctx, release = context.WithDeadline(ctx, began.Add(s.timeout))
+			ctx, release = worktime.WithTimeout(ctx, s.timeout, nil)
 			defer release()
-			overrun.Watch(s.timeout, call, func(attrs ...any) {
+			overrun.Watch(ctx, s.timeout, call, func(attrs ...any) {
 				a.Warn("a step is still running after its timeout", append([]any{"step", name}, attrs...)...)
 			})
 		} else {
@@ -194,7 +195,11 @@ func runAndSave[T any](ctx context.Context, a *attempt.Call, name string, f func
 		}
 		try.RunError = describe(try.Err)
 		if deadline, _ := ctx.Deadline(); ctx.Err() == context.DeadlineExceeded && !errors.As(try.Err, new(client.ErrReject)) {
-			try.RunError = attempt.TimeoutError(deadline.Sub(began).Round(time.Millisecond))
+			timeout := deadline.Sub(began).Round(time.Millisecond)
+			if s.timeout > 0 { // the deadline includes the waits for a budget
+				timeout = min(timeout, s.timeout)
+			}
+			try.RunError = attempt.TimeoutError(timeout)
 		}
 	})
 	switch err := try.Err; {

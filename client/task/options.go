@@ -48,7 +48,8 @@ func Topic(name string) Option { return option(func(t *declaration) { t.topic = 
 func Retries(n int) Option { return option(func(t *declaration) { t.retries = &n }) }
 
 // Timeout cancels the function's context when an attempt has run for d. If the function then returns an error, the attempt
-// has failed. Without this option, only the group limits an attempt, by default to 24 hours.
+// has failed. Without this option, only the group limits an attempt, by default to 24 hours. The time in which
+// Delivery.Book waits does not count, so the deadline of the context moves by that time.
 //
 // A function that ignores its context keeps running, and keeps its job. The worker logs its stack one second after the
 // timeout, for at most one job of the task per minute.

@@ -13,6 +13,7 @@ import (
 	"github.com/leasemq/leasemq/client/internal/overrun"
 	"github.com/leasemq/leasemq/client/internal/taskjson"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/worktime"
 	"github.com/leasemq/leasemq/internal/work/attempt"
 )
 
@@ -75,10 +76,10 @@ func (w *worker) callWithTimeout(ctx context.Context, d *client.Delivery, timeou
 		f(ctx)
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := worktime.WithTimeout(ctx, timeout, nil)
 	defer cancel()
 	topic, name, id := d.Topic, d.Tag(), d.ID // d may be reused while the warning is written
-	overrun.Watch(timeout, func() { f(ctx) }, func(attrs ...any) {
+	overrun.Watch(ctx, timeout, func() { f(ctx) }, func(attrs ...any) {
 		if w.shouldWarn("timeout of " + name) {
 			w.log.With("topic", topic, "task", name, "id", id).Warn("a task is still running after its timeout", attrs...)
 		}

@@ -16,11 +16,10 @@ import (
 
 // bookingLine is one of those lines. Like the lines in lines.go, it is a released interface.
 type bookingLine struct {
-	Request   uint64  `json:"request"`
-	Units     int     `json:"units"`
-	Step      string  `json:"step"`
-	TimeoutMs float64 `json:"timeout_ms"`
-	HasBooked bool    `json:"has_booked"`
+	Request   uint64 `json:"request"`
+	Units     int    `json:"units"`
+	Step      string `json:"step"`
+	HasBooked bool   `json:"has_booked"`
 }
 
 func isBookingType(lineType string) bool {
@@ -59,6 +58,7 @@ func (c *child) serveBooking(j *job, line *report) error {
 type jobBookings struct {
 	ctx      context.Context // the job's
 	delivery *client.Delivery
+	steps    *jobSteps // nil in a job without steps
 	// isTold is closed when the process has been sent the job's cancel line, or has finished the job.
 	isTold   chan struct{}
 	tellOnce sync.Once
@@ -100,10 +100,8 @@ func (b *jobBookings) book(line *bookingLine, reply func(cause, text string)) er
 }
 
 func (b *jobBookings) await(ctx context.Context, line *bookingLine, corrected chan struct{}) (*client.Booking, error) {
-	if timeout := fromMs(line.TimeoutMs); timeout > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, timeout)
-		defer cancel()
+	if b.steps != nil {
+		defer b.steps.timers.pause(line.Step)()
 	}
 	if corrected != nil { // a booking must not overtake a debt
 		<-corrected
@@ -125,8 +123,6 @@ func (b *jobBookings) describe(err error) (cause, text string) {
 		return "cancelled", context.Cause(b.ctx).Error()
 	case isPostponed:
 		return "postponed", strings.TrimSuffix(err.Error(), ": "+postponement.Error())
-	case errors.Is(err, context.DeadlineExceeded):
-		return "timeout", "the timeout has passed while the job waited for its budget"
 	}
 	if refusal, ok := errors.AsType[*client.StatusError](err); ok && errors.Is(err, client.ErrBookingTooLarge) {
 		return "too_large", refusal.Message

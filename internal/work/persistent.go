@@ -303,7 +303,7 @@ func (c *child) handle(ctx context.Context, l *lease) error {
 		c.stderr.reset() // otherwise a silent crash would be explained with the error of an earlier job
 	}
 	j := &job{lease: l, offset: notWritten, reports: make(chan *report, 4)}
-	j.bookings = jobBookings{ctx: ctx, delivery: d, isTold: make(chan struct{})}
+	j.bookings = jobBookings{ctx: ctx, delivery: d, steps: l.steps, isTold: make(chan struct{})}
 	c.jobs[number] = j
 	c.outbox.addJob(line, large, &j.offset)
 	c.wakeWriter()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leasemq/leasemq/client"
+	"github.com/leasemq/leasemq/internal/system/worktime"
 	"github.com/leasemq/leasemq/internal/work/attempt"
 )
 
@@ -22,13 +23,29 @@ type stepTimers struct {
 	shouldStopWaiting func(began time.Time, late *stepLine) bool
 
 	mu        sync.Mutex
-	running   map[string]*time.Timer // nil for a function without a time-out
-	delayed   map[string]*stepLine   // the begin lines that wait for the late functions
-	late      []*stepLine            // the begin lines of the running functions that have exceeded their time-out
-	lateEnded chan struct{}          // closed when late becomes empty
+	running   map[string]*stepTimer // nil for a function without a time-out
+	delayed   map[string]*stepLine  // the begin lines that wait for the late functions
+	late      []*stepLine           // the begin lines of the running functions that have exceeded their time-out
+	lateEnded chan struct{}         // closed when late becomes empty
 	// overdue has those that were late when the job was cancelled, unless the process has sent save or fail after all.
 	overdue      []*stepLine
 	hasCancelled bool
+}
+
+// stepTimer keeps the time of one function.
+type stepTimer struct {
+	*worktime.Timer
+	limit *worktime.Limit
+}
+
+// pause stops the time of a running function until resume is called.
+func (t *stepTimers) pause(name string) (resume func()) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if timer := t.running[name]; timer != nil {
+		return timer.limit.Pause()
+	}
+	return func() {}
 }
 
 // begin notes a begin line whose function will run. If it returns false, the caller must call awaitOverdue.
@@ -36,7 +53,7 @@ func (t *stepTimers) begin(line *stepLine) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.running == nil {
-		t.running, t.delayed = map[string]*time.Timer{}, map[string]*stepLine{}
+		t.running, t.delayed = map[string]*stepTimer{}, map[string]*stepLine{}
 	}
 	if line.Request != 0 && (len(t.late) > 0 || t.hasCancelled) {
 		t.delayed[line.Name] = line
@@ -48,9 +65,10 @@ func (t *stepTimers) begin(line *stepLine) bool {
 
 // start needs t.mu.
 func (t *stepTimers) start(line *stepLine) {
-	var timer *time.Timer
+	var timer *stepTimer
 	if timeout := fromMs(line.TimeoutMs); timeout > 0 && line.SavesFailure {
-		timer = time.AfterFunc(timeout, func() {
+		timer = &stepTimer{limit: worktime.NewLimit(timeout)}
+		timer.Timer = worktime.At(timer.limit.End, func() {
 			t.mu.Lock()
 			defer t.mu.Unlock()
 			if t.running[line.Name] != timer {

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/leasemq/leasemq/internal/system/worktime"
 )
 
 // This process keeps the time of an attempt, because the child may be unable to run any code. The job is then stopped
@@ -32,7 +34,7 @@ func withTimeouts(h handler, timeoutsMs map[string]int64) handler {
 		if ms, ok := timeoutsMs[l.Tag()]; ok {
 			timeout := time.Duration(ms) * time.Millisecond
 			var cancel context.CancelFunc
-			ctx, cancel = context.WithTimeoutCause(ctx, timeout, fmt.Errorf("%w of %v", errTimeout, timeout))
+			ctx, cancel = worktime.WithTimeout(ctx, timeout, fmt.Errorf("%w of %v", errTimeout, timeout))
 			defer cancel()
 		}
 		return h(ctx, l)

@@ -133,8 +133,9 @@ def test_concurrent_bookings_leave_the_loop_free_and_a_cancelled_one_gives_up_it
     ],
     ids=["task", "step", "async step", "swallowed in a task", "swallowed in a step", "swallowed around a step"],
 )
-def test_a_timeout_postpones_a_job_that_waits_for_its_first_booking(project, sender, source):
+def test_the_end_of_its_lease_postpones_a_job_that_waits_for_its_first_booking(project, sender, source):
     use_twenty_units(project, sender)
+    project.broker.run("group", "update", "g", "--invisible", "2s", "--max-total", "4s")
     project.write(
         """
         from leasemq import step
@@ -163,6 +164,43 @@ def test_a_timeout_postpones_a_job_that_waits_for_its_first_booking(project, sen
     raise_budget(project)
     sender.wait(sent, timeout=PATIENCE)
     assert project.notes() == ["left", "booked 90", "left"]
+
+
+def test_a_wait_does_not_count_for_the_timeouts_of_tasks_and_steps(project, sender):
+    project.write("""
+        import threading
+        from leasemq import step
+
+        def call():
+            leasemq.current_job().book(1)
+            threading.Timer(3, note, ["waiting"]).start()
+            leasemq.current_job().book(100)
+
+        async def acall():
+            await leasemq.current_job().abook(1)
+            threading.Timer(3, note, ["waiting"]).start()
+            await leasemq.current_job().abook(100)
+
+        @app.task(topic="g", name="task", timeout=2, retries=0)
+        def task():
+            call()
+
+        @app.task(topic="g", name="step", steps=True)
+        def with_step():
+            step.options(timeout=2, retries=0).run("call", call)
+
+        @app.task(topic="g", name="async", steps=True, timeout=2)
+        async def with_async_step():
+            await step.options(timeout=2, retries=0).arun("call", acall)
+    """)
+    project.group("--key-budget", "100/h")
+    jobs = [sender.send("g", {}, tag=tag, order_key=tag) for tag in ("task", "step", "async")]
+    project.start("--concurrency", "3")
+    assert project.notes(3) == ["waiting"] * 3
+    project.broker.run("group", "update", "g", "--key-budget", "1000/h")
+    for job in jobs:
+        sender.wait(job, timeout=PATIENCE)
+    assert project.notes() == ["waiting"] * 3
 
 
 def wait_until_not_leased(sender, sent):

@@ -2,12 +2,15 @@
 package overrun
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 	"runtime"
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/leasemq/leasemq/internal/system/worktime"
 )
 
 const (
@@ -22,13 +25,18 @@ const hint = "Go cannot stop the function, so pass its context to the call that 
 
 var lastCallID atomic.Uint32
 
-// Watch calls f. If f is still running shortly after timeout, another goroutine calls warn once, with attributes for
-// slog. They include the stack of f, which is read only if it is logged, because reading it pauses the program.
-func Watch(timeout time.Duration, f func(), warn func(attrs ...any)) {
-	id := callID(lastCallID.Add(1))
-	timer := time.AfterFunc(max(timeout, timeout+grace), func() { // the sum can overflow
-		warn("timeout", timeout, "hint", hint, "stack", id)
-	})
+// Watch calls f, whose context ctx has a timeout. If f is still running shortly after that, another goroutine calls warn
+// once, with attributes for slog. They include the stack of f, which is read only if it is logged, because reading it
+// pauses the program.
+func Watch(ctx context.Context, timeout time.Duration, f func(), warn func(attrs ...any)) {
+	id, earliest := callID(lastCallID.Add(1)), time.Now().Add(timeout)
+	end := func() time.Time {
+		if deadline, ok := ctx.Deadline(); ok && deadline.After(earliest) { // a wait for a budget has moved it
+			return deadline.Add(grace)
+		}
+		return earliest.Add(grace)
+	}
+	timer := worktime.At(end, func() { warn("timeout", timeout, "hint", hint, "stack", id) })
 	defer timer.Stop()
 	call(id, f)
 }

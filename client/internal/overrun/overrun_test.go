@@ -19,9 +19,9 @@ func TestOnlyTheStackOfTheOverdueCallIsLogged(t *testing.T) {
 		warn := func(attrs ...any) { slog.New(slog.NewTextHandler(&log, nil)).Warn("overdue", attrs...) }
 		var calls sync.WaitGroup
 		for range 1000 { // their stacks exceed minStacksBytes
-			calls.Go(func() { Watch(math.MaxInt64, sleepWithinTimeout, warn) })
+			calls.Go(func() { Watch(t.Context(), math.MaxInt64, sleepWithinTimeout, warn) })
 		}
-		calls.Go(func() { Watch(time.Second, sleepPastTimeout, warn) })
+		calls.Go(func() { Watch(t.Context(), time.Second, sleepPastTimeout, warn) })
 		calls.Wait()
 		synctest.Wait()
 		if got := log.String(); !strings.Contains(got, "sleepPastTimeout") || strings.Contains(got, "sleepWithinTimeout") {

@@ -28,6 +28,7 @@ type account struct {
 	numExpected   uint32
 	firstEstimate uint32 // applies until the account has sizes
 	lapse         lapse
+	numSilent     uint32 // in the account of a group: the jobs since its latest booking that have booked nothing
 }
 
 // lapse is the timer for the removal of a key's account.
@@ -120,7 +121,7 @@ func (t *Table) add(id ID, r *codec.Booking) {
 		}
 		if r.Op != codec.BookingRaised {
 			copy(a.sizes[1:], a.sizes[:])
-			a.sizes[0] = r.Units
+			a.sizes[0], a.numSilent = r.Units, 0
 		}
 		t.store(a, booked, max(a.latestMs, r.AtMs))
 		t.refresh(a)

@@ -93,8 +93,12 @@ func (t *Table) EndWait(r *Request) {
 	t.endClaims(r.Job, func(c *claim) bool { return !c.isExpectation() && c.number == r.Number })
 }
 
-// JobStarted notes that a job with the key of id was leased at atMs, and is expected to book.
+// JobStarted notes that a job with the key of id was leased at atMs, and is expected to book, unless the latest jobs
+// of its group have not.
 func (t *Table) JobStarted(id ID, job codec.JobPlace, atMs int64) {
+	if ofGroup := t.accounts[id.wholeGroup()]; ofGroup != nil && ofGroup.numSilent >= numSizes {
+		return
+	}
 	for _, id := range id.withGroup() {
 		if b := t.owner.BudgetOf(id); b.IsSet() {
 			t.putClaim(id, job, 0, 0, atMs+min(int64(b.PeriodMs), maxExpectedMs))
@@ -103,7 +107,29 @@ func (t *Table) JobStarted(id ID, job codec.JobPlace, atMs int64) {
 }
 
 // JobStopped ends the claims of a job whose lease has ended.
-func (t *Table) JobStopped(job codec.JobPlace) { t.endClaims(job, func(*claim) bool { return true }) }
+func (t *Table) JobStopped(job codec.JobPlace) {
+	t.countIfSilent(job)
+	t.endClaims(job, func(*claim) bool { return true })
+}
+
+// lapseClaim ends a claim whose time has passed. A job's expectations end together.
+func (t *Table) lapseClaim(lapsed *claim) {
+	if lapsed.isExpectation() {
+		t.countIfSilent(lapsed.job)
+		t.endClaims(lapsed.job, (*claim).isExpectation)
+	} else {
+		t.endClaims(lapsed.job, func(c *claim) bool { return c == lapsed })
+	}
+}
+
+// countIfSilent counts a job that is still expected to book.
+func (t *Table) countIfSilent(job codec.JobPlace) {
+	if i := slices.IndexFunc(t.claims[job], (*claim).isExpectation); i >= 0 {
+		if ofGroup := t.accounts[t.claims[job][i].account.id.wholeGroup()]; ofGroup != nil {
+			ofGroup.numSilent++
+		}
+	}
+}
 
 // HasClaims reports whether any job has a claim.
 func (t *Table) HasClaims() bool { return len(t.claims) > 0 }

@@ -179,8 +179,7 @@ func (t *Table) Advance(limit int) (more bool) {
 	for nowMs := t.owner.NowMs(); limit > 0; limit-- {
 		switch {
 		case t.claimTimers.nextMs() <= nowMs:
-			lapsed := t.claimTimers[0]
-			t.endClaims(lapsed.job, func(c *claim) bool { return c == lapsed })
+			t.lapseClaim(t.claimTimers[0])
 		case t.accountTimers.nextMs() <= nowMs:
 			t.refresh(t.accountTimers[0])
 		default:

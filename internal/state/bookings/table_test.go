@@ -176,6 +176,24 @@ func TestJobsStartAsFarAsTheBudgetCoversTheirEstimate(t *testing.T) {
 	o.wantStarts(keyA, 2)
 }
 
+func TestJobsAreNotExpectedToBookOnceTheLatestOnesHaveNot(t *testing.T) {
+	o := newOwner(t, 1000, 0)
+	o.grants(group, 0, 700)
+	o.correct(codec.BookingLowered, group, 680, o.nowMs)
+	for job := range uint64(numSizes) {
+		o.JobStarted(keyA, codec.JobPlace{Offset: job}, o.nowMs)
+		o.wantStarts(group, 0)
+		o.JobStopped(codec.JobPlace{Offset: job})
+	}
+	for job := range uint64(30) {
+		o.JobStarted(keyA, codec.JobPlace{Offset: job}, o.nowMs)
+		o.wantStarts(group, 1)
+	}
+	o.grants(group, 0, 400)
+	o.JobStarted(keyA, codec.JobPlace{Offset: 30}, o.nowMs)
+	o.wantStarts(group, 0)
+}
+
 func TestOneHugeBookingDoesNotSlowDownTheNextPeriods(t *testing.T) {
 	o := newOwner(t, 100, 0)
 	o.grants(group, 1, 100)

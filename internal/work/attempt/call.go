@@ -10,6 +10,7 @@ import (
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
+	"github.com/leasemq/leasemq/internal/system/worktime"
 	"github.com/leasemq/leasemq/internal/text/repair"
 )
 
@@ -167,10 +168,7 @@ func (c *Call) functionContext() (_ context.Context, release func()) {
 	stopFollowing := context.AfterFunc(ctx, follow)
 	stopLimiting := context.AfterFunc(c.patience, func() { cancel(client.ErrStalled) })
 	stopWatching := context.AfterFunc(c.ctx, func() { cancel(context.Cause(c.ctx)) })
-	stopTimer := func() {}
-	if deadline, ok := ctx.Deadline(); ok {
-		run, stopTimer = context.WithDeadline(run, deadline)
-	}
+	run, stopTimer := worktime.WithDeadlineOf(run, ctx)
 	return run, func() {
 		stopFollowing()
 		stopLimiting()

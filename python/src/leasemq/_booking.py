@@ -5,10 +5,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import operator
 import threading
-import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from contextvars import ContextVar
 from typing import NamedTuple, Protocol
 
@@ -19,7 +20,6 @@ MAX_UNITS = 2**32 - 2
 
 _ERRORS: dict[str, type[BaseException]] = {
     "postponed": BookingPostponed,
-    "timeout": TimeoutError,
     "too_large": BookingTooLarge,
 }
 
@@ -57,20 +57,51 @@ def check_units(name: str, units: int) -> int:
     return units
 
 
+class StepTimeout:
+    """The timeout of an async step, whose time stands still while one of its bookings waits."""
+
+    def __init__(self, limit: asyncio.Timeout) -> None:
+        self._limit, self._loop = limit, asyncio.get_running_loop()
+        self._num_pauses = 0
+        self._seconds_left = 0.0
+
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        """Any thread may use it."""
+        self._count_in_loop(1)
+        try:
+            yield
+        finally:
+            self._count_in_loop(-1)
+
+    def _count_in_loop(self, change: int) -> None:
+        with suppress(RuntimeError):  # the loop is closed
+            self._loop.call_soon_threadsafe(self._count, change)
+
+    def _count(self, change: int) -> None:
+        self._num_pauses += change
+        with suppress(RuntimeError):  # the step has ended or timed out
+            if self._num_pauses == 0:
+                self._limit.reschedule(self._loop.time() + self._seconds_left)
+            elif (end := self._limit.when()) is not None:
+                self._seconds_left = end - self._loop.time()
+                self._limit.reschedule(None)
+
+
 class RunningFunction(NamedTuple):
-    """The function of a step. Its deadline is a time of time.monotonic."""
+    """The function of a step. It has a timeout here only if ``leasemq work`` does not keep its time."""
 
     link: object = None
     step: str = ""
-    deadline: float | None = None
+    timeout: StepTimeout | None = None
 
     def fields(self, link: object) -> Line:
         """Returns what a book line says about the step, if that belongs to the job with this link."""
-        if self.link is not link:
-            return {}
-        if self.deadline is None:
-            return {"step": self.step}
-        return {"step": self.step, "timeout_ms": max((self.deadline - time.monotonic()) * 1000, 1)}
+        return {"step": self.step} if self.link is link else {}
+
+    def paused(self) -> AbstractContextManager[None]:
+        """Stops the time of the function."""
+        return self.timeout.paused() if self.timeout else nullcontext()
 
 
 _NO_FUNCTION = RunningFunction()

@@ -132,11 +132,13 @@ class Attempt(Link):
         return bool(self.call and self.call.is_async)
 
     def book(self, units: int) -> Exchange[_booking.Booking]:
-        line = {"type": "book", "job": self.number, "units": units} | _booking.running_function.get().fields(self)
+        function = _booking.running_function.get()
+        line = {"type": "book", "job": self.number, "units": units} | function.fields(self)
         if (call := self.call) and call.subscription.batch and any(other._has_booked for other in call.attempts):
             line["has_booked"] = True
         try:
-            booking = yield from _booking.request(self._channel, line, lambda: self.cause or "cancelled")
+            with function.paused():
+                booking = yield from _booking.request(self._channel, line, lambda: self.cause or "cancelled")
         except BookingPostponed as error:
             self._postponements[line.get("step", "")] = str(error)
             raise

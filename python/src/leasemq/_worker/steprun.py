@@ -11,7 +11,7 @@ from contextvars import ContextVar
 from typing import Any, NamedTuple
 
 from .. import _children, _stepvalues
-from .._booking import RunningFunction, running_function
+from .._booking import RunningFunction, StepTimeout, running_function
 from .._branches import current_task
 from .._children import Failed, Timeout
 from .._errors import Duplicate, Error, Postpone, Reject, Retry
@@ -92,6 +92,7 @@ class Run:
         self._has_stated_tries = tries is not None or self._retries is not None
         self._is_last_try = False
         self._ran_ms = 0
+        self._async_timeout: StepTimeout | None = None
         self._num_cancellations = _count_cancellations()
         self._cause: BaseException | None = None  # of a failure outside a job
         try:
@@ -134,6 +135,7 @@ class Run:
         with self._in_progress():
             if (value := await acomplete(self._begin(0 if is_async else self._timeout_ms))) is _UNSAVED:
                 limit = asyncio.timeout(timeout_ms / 1000 if timeout_ms else None)
+                self._async_timeout = StepTimeout(limit) if timeout_ms else None
                 try:
                     with self:
                         async with limit:
@@ -184,8 +186,7 @@ class Run:
         self._output_token = running_output.set(self._output)
         self._try_token = running_try.set((self._job, self._is_last_try))
         self._token, self._started = running_step.set((self._job, self._name)), time.monotonic()
-        deadline = self._started + self._timeout_ms / 1000 if self._timeout_ms else None
-        self._function_token = running_function.set(RunningFunction(link, self._name, deadline))
+        self._function_token = running_function.set(RunningFunction(link, self._name, self._async_timeout))
 
     def __exit__(self, raised: type[BaseException] | None, *_: object) -> None:
         self._ran_ms = int((time.monotonic() - self._started) * 1000)
