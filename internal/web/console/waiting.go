@@ -17,20 +17,28 @@ import (
 // This file lists the ready and the blocked jobs of a group. The broker lists those that the group's cursors have
 // passed, such as retried dead letters. The messages from a cursor on are ready too, and are read from their queues.
 
-// passedJobs returns the source of the ready or blocked jobs that the cursors have passed. It leaves out damaged
-// messages, and counts them in unreadable.
-func passedJobs(broker *client.Client, group, topic string, blocked bool, orderKey string, unreadable *count) messageSource {
-	return func(ctx context.Context) iter.Seq2[*client.StoredMessage, error] {
-		return func(yield func(*client.StoredMessage, error) bool) {
-			for m, err := range clienthook.Of(broker).WaitingMessages(ctx, group, topic, blocked, orderKey) {
-				switch {
-				case !blocked && errors.Is(err, client.ErrUnsupported): // the cluster's leader is not upgraded yet
-					return
-				case err == nil && m.Err() != nil:
-					*unreadable++
-				case !yield(m, err):
-					return
-				}
+// passedJobs reads the ready or the blocked jobs that a group's cursors have passed, and notes what it leaves out.
+type passedJobs struct {
+	broker                 *client.Client
+	group, topic, orderKey string // an empty topic or order key selects all
+	blocked                bool
+
+	unreadable  count // damaged messages
+	leaderIsOld bool  // the cluster's leader runs version 0.12, which cannot list these jobs
+}
+
+// all is a messageSource.
+func (p *passedJobs) all(ctx context.Context) iter.Seq2[*client.StoredMessage, error] {
+	return func(yield func(*client.StoredMessage, error) bool) {
+		for m, err := range clienthook.Of(p.broker).WaitingMessages(ctx, p.group, p.topic, p.blocked, p.orderKey) {
+			switch {
+			case errors.Is(err, client.ErrUnsupported):
+				p.leaderIsOld = true
+				return
+			case err == nil && m.Err() != nil:
+				p.unreadable++
+			case !yield(m, err):
+				return
 			}
 		}
 	}
@@ -49,19 +57,38 @@ func firstRows(ctx context.Context, source messageSource) (rows []storedRow, mor
 
 // blockedJobs lists the blocked jobs of a group, or those of the order key in the parameter "key".
 func blockedJobs(ctx context.Context, broker *client.Client, group string, q url.Values) (map[string]any, error) {
-	var unreadable count
-	source := passedJobs(broker, group, "", true, q.Get("key"), &unreadable)
-	if !isPlain(q) {
-		chosen, err := chooseStored(ctx, withOrder(q, "sent", false), source)
-		return map[string]any{"list": chosen, "unreadable": unreadable}, err
-	}
-	rows, more, err := firstRows(ctx, source)
+	backlog, err := broker.Backlog(ctx, client.BacklogFilter{Group: group})
 	if err != nil {
 		return nil, err
 	}
+	var topics []string
+	for i := range backlog {
+		if backlog[i].ForKeys > 0 {
+			topics = append(topics, backlog[i].Topic)
+		}
+	}
+	hidden, err := hiddenTopics(ctx, broker, topics)
+	if err != nil {
+		return nil, err
+	}
+	passed := passedJobs{broker: broker, group: group, orderKey: q.Get("key"), blocked: true}
+	chosen, err := chooseBlocked(ctx, passed.all, q)
+	return map[string]any{
+		"list": chosen, "hidden": hidden, "unreadable": passed.unreadable, "leader_is_old": passed.leaderIsOld,
+	}, err
+}
+
+func chooseBlocked(ctx context.Context, passed messageSource, q url.Values) (list[storedRow], error) {
+	if !isPlain(q) {
+		return chooseStored(ctx, withOrder(q, "sent", false), passed)
+	}
+	rows, more, err := firstRows(ctx, passed)
+	if err != nil {
+		return list[storedRow]{}, err
+	}
 	chosen, err := choose(rows, withOrder(nil, "sent", false))
 	chosen.More = more
-	return map[string]any{"list": chosen, "unreadable": unreadable}, err
+	return chosen, err
 }
 
 // ready lists the ready jobs of a group, in all of its topics or in one.
@@ -98,7 +125,8 @@ func ready(ctx context.Context, broker *client.Client, group string, q url.Value
 			scan.ranges = append(scan.ranges, queueRange{c.Topic, int(c.Queue), c.Next, c.End})
 		}
 	}
-	chosen, err := chooseReady(ctx, passedJobs(broker, group, topic, false, "", &scan.unreadable), &scan, q)
+	passed := passedJobs{broker: broker, group: group, topic: topic}
+	chosen, err := chooseReady(ctx, passed.all, &scan, q)
 	if err != nil {
 		return nil, err
 	}
@@ -110,7 +138,8 @@ func ready(ctx context.Context, broker *client.Client, group string, q url.Value
 	}
 	return map[string]any{
 		"topic": topic, "topics": topics, "ready": total, "filtered": filtered, "hidden": hidden, "list": chosen,
-		"keys": largestBacklogs(info, keys), "unreadable": scan.unreadable,
+		"keys": largestBacklogs(info, keys), "unreadable": scan.unreadable + passed.unreadable,
+		"leader_is_old": passed.leaderIsOld,
 	}, err
 }
 

@@ -66,6 +66,9 @@ type Served struct {
 	server  *netserver.Server
 	Console Console
 	Web     *httptest.Server
+
+	// Unknown is an opcode that the broker refuses on new connections, as an older release does. 0 means none.
+	Unknown protocol.Opcode
 }
 
 // Serve starts a broker in a directory. at is the address of its console; empty: any free port.
@@ -103,7 +106,13 @@ func Serve(t *testing.T, newConsole NewConsole, dir, at string, change ...func(*
 func (s *Served) Dial(ctx context.Context, who, addr string, login client.Login) (*client.Client, error) {
 	return client.Dial(ctx, "this process", client.Options{
 		ClientInfo: who, Login: login,
-		Dialer: func(context.Context, string) (net.Conn, error) { return s.server.Connect(cmp.Or(addr, "console")) },
+		Dialer: func(context.Context, string) (net.Conn, error) {
+			conn, err := s.server.Connect(cmp.Or(addr, "console"))
+			if err != nil || s.Unknown == 0 {
+				return conn, err
+			}
+			return withoutOpcode(conn, s.Unknown), nil
+		},
 	})
 }
 

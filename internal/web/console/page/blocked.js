@@ -2,7 +2,7 @@ import { ask } from "./ask.js";
 import { chooser, noGroup } from "./choice.js";
 import { address, where } from "./place.js";
 import { count, due, el, messageLink, note, number, plural, table, taskLink } from "./show.js";
-import { leftOut, storedMessages } from "./topics.js";
+import { hiddenFrom, leftOut, storedMessages } from "./topics.js";
 
 // causes explains the states of a key that no job blocks. The other states are those of the blocking job.
 const causes = {
@@ -53,12 +53,15 @@ export async function blocked(query) {
 }
 
 async function blockedJobs(query) {
-  const { group, list, unreadable } = await ask("blocked-jobs", query);
+  const { group, list, hidden, unreadable, leader_is_old: leaderIsOld } = await ask("blocked-jobs", query);
   if (!group) return noGroup("Blocked");
+  const empty = leaderIsOld ? "Blocked jobs can be listed once the cluster's leader is upgraded."
+    : query.q ? "no job matches" : hidden?.length ? "no job can be listed" : "no job is blocked";
   return {
     title: `Blocked jobs of ${group}${query.key ? ` with the order key ${query.key}` : ""}`, filter: list, chosen: { group },
-    top: el("p", {}, el("a", { href: address("blocked", { group }) }, `← all blocked keys of ${group}`), leftOut(unreadable)),
-    content: storedMessages(list, query.q ? "no job matches" : "no job is blocked"),
+    top: el("p", {}, el("a", { href: address("blocked", { group }) }, `← all blocked keys of ${group}`),
+      hiddenFrom(hidden), leftOut(unreadable)),
+    content: storedMessages(list, empty),
   };
 }
 

@@ -56,6 +56,9 @@ function uniqueRules(rows) {
 // leftOut is the sentence about the damaged messages that a list lacks.
 export const leftOut = (n) => (n === "0" ? "" : ` The list leaves out ${messages(n)} that could not be read.`);
 
+// hiddenFrom is the sentence about the topics that a list lacks because of the user's rights.
+export const hiddenFrom = (topics) => (topics?.length ? ` You may not read the messages of ${topics.join(", ")}.` : "");
+
 // storedMessages is a table of messages as they stand in their queues.
 export function storedMessages(list, empty) {
   const { rows } = list;
