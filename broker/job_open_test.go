@@ -374,3 +374,34 @@ func TestListWaitingHasTheJobsThatTheBacklogCounts(t *testing.T) {
 		}
 	})
 }
+
+func TestListWaitingTakesSmallerPagesIfAKeyHasMuchRoom(t *testing.T) {
+	const room, numBlocked = 512, 200
+	r := newRig(t, nil)
+	c, s := r.keyed(protocol.GroupRules{MaxPerKey: 1})
+	c.sendKeys(slices.Repeat([]string{"tenant"}, 1+room+numBlocked)...)
+	_, leased := c.take(s, 20)
+	for range 20 { // each pop blocks some of the other jobs
+		c.take(s, 20)
+	}
+	c.ok(protocol.OpUpdateGroup, 0, &protocol.GroupRequest{Name: "g", Rules: protocol.GroupRules{MaxPerKey: room}}, nil)
+	c.ack(s, leased...)
+	r.commit()
+	r.advance(time.Second)
+	request := protocol.ListWaitingRequest{Page: protocol.ListDeadRequest{Group: "g", Max: numBlocked + 1}, Blocked: true}
+	numPages, next := 0, uint64(1+room)
+	for more := true; more; numPages++ {
+		var a protocol.ListOpenAnswer
+		c.ok(protocol.OpListWaiting, 0, &request, &a)
+		for i := range a.Rows {
+			if a.Rows[i].Offset != next {
+				t.Fatalf("page %d has the offset %d, want %d", numPages, a.Rows[i].Offset, next)
+			}
+			next++
+		}
+		more, request.Page.From = a.More, a.Next
+	}
+	if next != 1+room+numBlocked || numPages == 1 {
+		t.Errorf("%d pages end before the offset %d, want several that end before %d", numPages, next, 1+room+numBlocked)
+	}
+}

@@ -185,6 +185,14 @@ func (t *Table) WaitsForKey(slot uint32, queue uint16, offset uint64) bool {
 	return l != 0 && t.Keys.IsHeldBack(l, offset)
 }
 
+// WaitsForKeySteps returns how many messages WaitsForKey visits at most. That can be as many as the key has room for.
+func (t *Table) WaitsForKeySteps(slot uint32, queue uint16, offset uint64) int {
+	if l := t.keyQueueOfDue(slot, queue, offset); l != 0 {
+		return t.Keys.HeldBackSteps(l)
+	}
+	return 0
+}
+
 // KeyOfDue returns the group and the hash of the key for which a due message waits, or zeros if it has none.
 func (t *Table) KeyOfDue(slot uint32, queue uint16, offset uint64) (group uint32, hash uint64) {
 	if l := t.keyQueueOfDue(slot, queue, offset); l != 0 {

@@ -35,6 +35,10 @@ type openPage struct {
 	blockFirst uint64
 }
 
+// keyStepsPerMessage is how many steps along the messages of a key count as one inspected message. Without this charge,
+// the time under the lock would grow with the limit of a key.
+const keyStepsPerMessage = 16
+
 // openRow is an open message that may be part of the answer.
 type openRow struct {
 	node.MessageRow
@@ -122,6 +126,9 @@ func (p *openPage) collectQueue(sub *lease.Sub, at protocol.DeadMark) {
 		if p.left--; p.left < 0 || allMatch && len(p.rows) == int(p.r.Page.Max) {
 			p.answer.More, p.answer.Next = true, protocol.DeadMark{Sub: sub.ID, Queue: q, Offset: offset}
 			return false
+		}
+		if p.only != nil {
+			p.left -= leases.WaitsForKeySteps(sub.Slot, q, offset) / keyStepsPerMessage
 		}
 		l := leases.Look(sub.Slot, q, offset)
 		if l.IsOpen() && (!p.r.Retrying || l.AwaitsRetry(nowMs)) && (!p.r.Suspended || l.Suspended) &&

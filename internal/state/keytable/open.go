@@ -158,6 +158,14 @@ func (t *Table) IsHeldBack(l uint32, offset uint64) (waits bool) {
 	return waits
 }
 
+// HeldBackSteps returns how many messages IsHeldBack visits at most for a message of key queue l.
+func (t *Table) HeldBackSteps(l uint32) int {
+	if room := t.readyIn(l); room < t.keyQueues.At(l).messages() {
+		return int(room)
+	}
+	return 0
+}
+
 // EachForKey calls visit for the messages of a queue that wait for their keys, until visit returns false. It first
 // visits the requeued messages that are due, key by key, and then those never delivered, in offset order.
 func (t *Table) EachForKey(slot uint32, queue uint16, visit func(offset uint64) bool) {
