@@ -132,7 +132,7 @@ func readChange(x *protocol.Rule, q url.Values) (update protocol.GroupRules, err
 	switch {
 	case text == "":
 		return update, badRequest{fmt.Errorf("%s needs a value", x.Name)}
-	case text == noLimit && unlimitedValue(x) != 0:
+	case strings.EqualFold(text, noLimit) && unlimitedValue(x) != 0:
 		x.Set(&update, unlimitedValue(x))
 		return update, nil
 	case x.Period() != nil: // a bare number would keep a period that the user may not have in mind
@@ -153,7 +153,7 @@ func readChange(x *protocol.Rule, q url.Values) (update protocol.GroupRules, err
 	case protocol.Word, protocol.Moment:
 		x.Set(&update, x.Zero)
 	default:
-		err = badRequest{fmt.Errorf("%s cannot be %s%s", x.Name, text, formsOf(x))}
+		err = badRequest{fmt.Errorf("%s cannot be %s", x.Name, text)}
 	}
 	return update, err
 }
@@ -165,6 +165,9 @@ func setRule(ctx context.Context, broker *client.Client, q url.Values) (any, err
 		return nil, err
 	}
 	update, err := readChange(x, q)
+	if err != nil && unlimitedValue(x) != 0 { // "none" and 0 are refused, because they can mean that no job may run
+		return nil, badRequest{fmt.Errorf("%w; to remove the limit, write %q", err, noLimit)}
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -3,6 +3,8 @@ package browsertest
 import (
 	"errors"
 	"fmt"
+	"net/http"
+	"net/url"
 	"slices"
 	"testing"
 	"time"
@@ -89,4 +91,28 @@ func TestJobsThatWaitForAKeyAreListed(t *testing.T) {
 	b.show("blocked?group=stock&q=key:held")
 	b.follow("td[data-title=blocked] a")
 	b.wantJobs(behindHeld)
+}
+
+func TestGroupWithoutATopicHasEmptyLists(t *testing.T) {
+	w := startWork(t)
+	w.Act("create-group", url.Values{"name": {"fresh"}}, http.StatusOK, nil)
+	b := openTab(t, w.URL)
+	b.open("ready?group=fresh")
+	b.shows("fresh has read no topic yet")
+	b.open("blocked?group=fresh&each=1")
+	b.shows("no job is blocked")
+}
+
+func TestBlockedJobsOfAKeyWithOddTextAreListed(t *testing.T) {
+	w := startWork(t)
+	const key = ` a&b=c#d+%20 "ü"`
+	takeJobs(w, "stock", ordered, []*client.Message{{OrderKey: key}, {OrderKey: key}})
+	stored, err := w.Client.Peek(t.Context(), "stock", 0, 1, 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := openTab(t, w.URL)
+	b.show("blocked?group=stock")
+	b.follow("td[data-title=blocked] a")
+	b.wantJobs(stored.Messages[0].ID)
 }

@@ -53,6 +53,36 @@ func TestOperatorOverridesASettingAndHandsItBack(t *testing.T) {
 	want("20/m", "workers")
 }
 
+func TestRefusedLimitSaysHowToRemoveIt(t *testing.T) {
+	w := startWork(t)
+	b := openTab(t, w.URL)
+	b.show("group?group=cards")
+	for _, x := range []struct{ name, limit string }{{"max rate", "20/m"}, {"max running", "5"}, {"max total", "1h"}} {
+		row := fmt.Sprintf(`tr[data-key*='%q']`, x.name)
+		submit := func(text string) {
+			b.do(fmt.Sprintf(`dialog.querySelector("input").value = %q`, text))
+			b.press("dialog", "Change")
+		}
+		wantValue := func(value string) {
+			t.Helper()
+			b.until(fmt.Sprintf(`!dialog.open && document.querySelector(%q).cells[1].innerText === %q`, row, value))
+		}
+		b.press(row, "Change")
+		submit(x.limit)
+		wantValue(x.limit)
+		b.press(row, "Change")
+		submit("none")
+		b.shows(`to remove the limit, write "no limit"`)
+		submit("No limit")
+		wantValue("no limit")
+	}
+	got := eval[string](b, `[...document.querySelectorAll(".rules tbody tr")]
+		.filter((row) => row.cells[2].innerText === "operator").map((row) => row.cells[0].innerText).join()`)
+	if got != "max total,max rate,max running" {
+		t.Errorf("the operator's settings are %s, want only the changed ones", got)
+	}
+}
+
 func TestGroupListsTheKeysWithLimitsOfTheirOwn(t *testing.T) {
 	w, ctx := startWork(t), t.Context()
 	limit := client.KeyLimit{Running: new(3), Rate: 20, RatePer: time.Minute, Budget: 90_000, BudgetPer: time.Minute}
