@@ -181,28 +181,20 @@ func (t *Table) takeBlocked(ci uint32, c *cursor, offset uint64) (i uint32) {
 // WaitsForKey reports whether a message is due, but held back by its key. The next messages of an open key count as
 // ready as far as the key has room. In a fair group, all of them do.
 func (t *Table) WaitsForKey(slot uint32, queue uint16, offset uint64) bool {
-	l := t.keyQueueOfDue(slot, queue, offset)
+	l := t.KeyQueueOfDue(slot, queue, offset)
 	return l != 0 && t.Keys.IsHeldBack(l, offset)
-}
-
-// WaitsForKeySteps returns how many messages WaitsForKey visits at most. That can be as many as the key has room for.
-func (t *Table) WaitsForKeySteps(slot uint32, queue uint16, offset uint64) int {
-	if l := t.keyQueueOfDue(slot, queue, offset); l != 0 {
-		return t.Keys.HeldBackSteps(l)
-	}
-	return 0
 }
 
 // KeyOfDue returns the group and the hash of the key for which a due message waits, or zeros if it has none.
 func (t *Table) KeyOfDue(slot uint32, queue uint16, offset uint64) (group uint32, hash uint64) {
-	if l := t.keyQueueOfDue(slot, queue, offset); l != 0 {
+	if l := t.KeyQueueOfDue(slot, queue, offset); l != 0 {
 		return t.Keys.KeyOf(l)
 	}
 	return 0, 0
 }
 
-// keyQueueOfDue returns the key queue of a message that is due, or 0 if it has none.
-func (t *Table) keyQueueOfDue(slot uint32, queue uint16, offset uint64) uint32 {
+// KeyQueueOfDue returns the key queue of a message that is due, or 0 if it has none.
+func (t *Table) KeyQueueOfDue(slot uint32, queue uint16, offset uint64) uint32 {
 	if i, e := t.lookup(slot, queue, offset); e != nil && e.state == requeued && e.ready {
 		return t.keyQueueOf(i)
 	}

@@ -128,7 +128,9 @@ func (p *openPage) collectQueue(sub *lease.Sub, at protocol.DeadMark) {
 			return false
 		}
 		if p.only != nil {
-			p.left -= leases.WaitsForKeySteps(sub.Slot, q, offset) / keyStepsPerMessage
+			if keyQueue := leases.KeyQueueOfDue(sub.Slot, q, offset); keyQueue != 0 {
+				p.left -= leases.Keys.HeldBackSteps(keyQueue) / keyStepsPerMessage
+			}
 		}
 		l := leases.Look(sub.Slot, q, offset)
 		if l.IsOpen() && (!p.r.Retrying || l.AwaitsRetry(nowMs)) && (!p.r.Suspended || l.Suspended) &&
