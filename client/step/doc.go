@@ -47,9 +47,10 @@
 // # Mistakes
 //
 // These mistakes reject the job, because a retry would repeat them: a name that is used twice, a step within the function
-// of another, a sleep or a wait for a signal that overlaps another waiting step, a new step after the job's code has
-// cancelled a running one, and a value that exceeds 256 KiB or does not survive its encoding. So does exceeding
-// 10,000 steps, 10,000 awaited children or 64 MiB of values.
+// of another, a sleep or a wait for a signal while another of the job's own goroutines is in a step that waits, a new
+// step after the job's code has cancelled a running one, and a value that exceeds 256 KiB or does not survive its
+// encoding. So does exceeding 10,000 steps, 10,000 awaited children or 64 MiB of values. The branches of [Parallel] may
+// wait at the same time.
 //
 // A suspension or a mistake decides the outcome of the attempt even if the function or middleware drops the error, and all
 // later steps return it without running. If a saved value no longer fits its type, the job is postponed for another
