@@ -183,7 +183,8 @@ which are empty if only the volumes are left.
 {{- if and (get $was "leasemq/user-secret") $.Values.users.open }}
 {{- include "leasemq.refuseUnlessConfirmed" (list $ "users" "the broker keeps its users, but with users.open the chart's own clients cannot log in, and metrics may need no token. If you want that, add") }}
 {{- end }}
-{{- if ne (get $was "leasemq/segment-size") (get $.Values.settings "segment-size" | toString) }}
+{{- $bytesBefore := get $was "leasemq/segment-size" | include "leasemq.bytes" }}
+{{- if ne $bytesBefore (include "leasemq.segmentSize" $ | include "leasemq.bytes") }}
 {{- include "leasemq.refuseUnlessConfirmed" (list $ "segments" "the volumes keep their segment size, and a new node with another settings.segment-size could not join them. If the new value is the size that the volumes have, add") }}
 {{- end }}
 {{- end }}

@@ -77,6 +77,29 @@ labels:
 {{ if .Values.tls.existingSecret }}7651{{ else }}7650{{ end }}
 {{- end }}
 
+{{/*
+settings.segment-size as text. A number from a values file or from an earlier revision is a float, which toString would
+print with an exponent.
+*/}}
+{{- define "leasemq.segmentSize" -}}
+{{- $size := get .Values.settings "segment-size" }}
+{{- if kindIs "float64" $size }}{{ toJson $size }}{{ else }}{{ toString $size }}{{ end }}
+{{- end }}
+
+{{/*
+The bytes of a size such as "64MiB", or any other text as it is. As in the broker, all units are powers of 1024. The chart
+of 0.12 has written sizes such as "6.7108864e+07" into the annotations of its releases.
+*/}}
+{{- define "leasemq.bytes" -}}
+{{- $size := lower . | nospace }}
+{{- if regexMatch "^[0-9.]+(e\\+[0-9]+)?([kmgt]i?)?b?$" $size }}
+{{- $unit := get (dict "" 1 "k" 1024 "m" 1048576 "g" 1073741824 "t" 1099511627776) (regexFind "[kmgt]" $size) }}
+{{- mulf (regexFind "^[0-9.e+]+" $size) $unit | int64 }}
+{{- else }}
+{{- . }}
+{{- end }}
+{{- end }}
+
 {{/* Four fifths of the volume. */}}
 {{- define "leasemq.retentionSize" -}}
 {{- $size := .Values.persistence.size }}

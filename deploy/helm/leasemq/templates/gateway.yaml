@@ -15,7 +15,7 @@ kind: Deployment
 metadata:
   {{- include "leasemq.metadata" (list . "-gateway" "gateway") | nindent 2 }}
 spec:
-  replicas: {{ .Values.gateway.replicas }}
+  replicas: {{ int .Values.gateway.replicas }}
   strategy:
     rollingUpdate: {maxUnavailable: 0}
   selector:
@@ -26,7 +26,7 @@ spec:
         {{- include "leasemq.podLabels" (list . "gateway") | nindent 8 }}
     spec:
       {{- include "leasemq.pod" . | nindent 6 }}
-      terminationGracePeriodSeconds: {{ .Values.gateway.terminationGracePeriodSeconds }}
+      terminationGracePeriodSeconds: {{ int .Values.gateway.terminationGracePeriodSeconds }}
       containers:
         - name: gateway
           {{- include "leasemq.container" . | nindent 10 }}

@@ -20,7 +20,7 @@ metadata:
     leasemq/role: {{ $role }}
     leasemq/nodes: {{ quote .Values.nodes }}
     leasemq/size: {{ .Values.persistence.size }}
-    leasemq/segment-size: {{ get .Values.settings "segment-size" | toString | quote }}
+    leasemq/segment-size: {{ include "leasemq.segmentSize" . | quote }}
     leasemq/port: {{ include "leasemq.port" . | quote }}
     leasemq/user-secret: {{ include "leasemq.userSecret" . | quote }}
     leasemq/cluster-secret: {{ include "leasemq.clusterSecret" . | quote }}
