@@ -50,7 +50,7 @@ func (c *Controller) FailuresWait(f Facts, queued int) bool {
 // AcksOverlap reports whether that many queued acks should be sent although numUnanswered requests of acks are under
 // way. Otherwise they wait until all of those are answered.
 func (c *Controller) AcksOverlap(queued, numUnanswered int) bool {
-	return queued >= BacklogRequest && numUnanswered > 0 && numUnanswered < c.maxAckRequests()
+	return queued >= BacklogRequest && numUnanswered > 0 && numUnanswered < c.window()
 }
 
 // AcksAnswered records the time of a request of acks, and whether the broker has confirmed them.

@@ -15,9 +15,11 @@ const (
 	// minJobTime is about the CPU time that the client itself spends on a job. The handlers' time does not include it,
 	// and more workers do not shorten it. With a lower value, a busy loopback would have a window above 1.
 	minJobTime = 3200 * time.Nanosecond
-	// Each unit of the window allows more than one request, because most take longer than the quickest one. Acks
-	// always wait for a flush, whereas the quickest request may have been a pop that did not.
-	popsPerWindow, ackRequestsPerWindow = 2, 4
+	// During a backlog, a request takes many times as long as the quickest one. It waits for a flush and for the
+	// requests before it, whereas the quickest may have been a small pop that did neither.
+	tripFactor = 8
+	// The broker prepares one pop while the consumer reads the answer to another.
+	popsPerWindow = 2
 	// Pops ask for at most half of MaxJobs. The other leases are for jobs whose acks are on their way.
 	maxUnansweredPops = MaxJobs / 2 / protocol.MaxPopMessages
 )
@@ -38,14 +40,12 @@ func (t *trips) succeeded(took time.Duration) {
 	}
 }
 
-// window returns how many full pops the handlers finish in the quickest round trip, rounded up. It is at least 1.
+// window returns how many requests of acks may be unanswered at once. That is 1, plus tripFactor for each full pop that
+// the handlers finish within the quickest round trip.
 func (c *Controller) window() int {
 	perPop := protocol.MaxPopMessages * max(c.handlers.perMessage/time.Duration(c.config.Workers), minJobTime)
-	return max(int((c.trips.quickest+perPop-1)/perPop), 1)
+	return 1 + tripFactor*int(c.trips.quickest/perPop)
 }
 
 // maxPops returns how many full pops may be unanswered at once.
 func (c *Controller) maxPops() int { return min(popsPerWindow*c.window(), maxUnansweredPops) }
-
-// maxAckRequests returns how many requests of acks may be unanswered at once. With the smallest window, one is enough.
-func (c *Controller) maxAckRequests() int { return 1 + ackRequestsPerWindow*(c.window()-1) }
