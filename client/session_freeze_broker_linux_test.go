@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -22,23 +23,33 @@ import (
 const frozenWorkerVariable = "LEASEMQ_CLIENT_TEST_FROZEN_WORKER"
 
 const (
-	frozenWorkers = 4
-	freezeTime    = time.Second
+	frozenWorkers   = 4
+	freezeAfterJobs = 100
+	freezeTime      = time.Second
 )
 
-// runFrozenWorker writes the body of each job that it starts to its standard output, until it is killed.
+// runFrozenWorker writes the body of each job that it starts to its standard output, until it is killed. It freezes
+// itself amid its backlog.
 func runFrozenWorker(ctx context.Context, kind, addr string) error {
 	c, err := client.Dial(ctx, addr, client.Options{})
 	if err != nil {
 		return err
 	}
-	var isResumed atomic.Bool // jobs are slow until then, so that the backlog lasts
+	var numStarted atomic.Int32
+	resumed, hasResumed := make(chan os.Signal, 1), make(chan struct{})
 	handle := func(_ context.Context, d *client.Delivery) error {
 		body, err := d.Body()
 		os.Stdout.Write(body)
-		if began := time.Now(); !isResumed.Load() {
-			time.Sleep(time.Millisecond)
-			isResumed.CompareAndSwap(false, time.Since(began) >= freezeTime)
+		switch n := numStarted.Add(1); {
+		case n < freezeAfterJobs:
+			time.Sleep(time.Millisecond) // the job's work, during which the consumer prefetches
+		case n == freezeAfterJobs:
+			signal.Notify(resumed, syscall.SIGCONT)
+			syscall.Kill(os.Getpid(), syscall.SIGSTOP)
+			<-resumed
+			close(hasResumed)
+		default:
+			<-hasResumed
 		}
 		return err
 	}
@@ -60,7 +71,7 @@ func TestAWorkerThatResumesFromAFreezeStartsNoCancelledJob(t *testing.T) {
 	for _, kind := range []string{"default", "fixed", "assigned"} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
-			const backlog, freezeAfterJobs = 2000, 100
+			const backlog = 2000
 			check := func(err error) {
 				t.Helper()
 				if err != nil {
@@ -95,13 +106,11 @@ func TestAWorkerThatResumesFromAFreezeStartsNoCancelledJob(t *testing.T) {
 			defer worker.Wait()
 			defer worker.Process.Kill()
 
-			testwait.Until(t, "the worker is busy", func() bool { return len(started()) >= freezeAfterJobs })
-			check(worker.Process.Signal(syscall.SIGSTOP))
 			_, err = syscall.Wait4(worker.Process.Pid, nil, syscall.WUNTRACED, nil)
 			check(err)
 			frozenLongEnough, before := time.After(freezeTime), len(started())
-			if before > backlog/2 {
-				t.Skipf("the machine was too slow to freeze the worker amid its backlog: %d jobs have started", before)
+			if before < freezeAfterJobs {
+				t.Fatalf("the worker has exited after %d jobs: %s", before, started())
 			}
 			for _, job := range slices.Backward(jobs) { // the worker hears last of the jobs that it would start first
 				_, err := c.CancelJob(t.Context(), client.JobRef{ID: job.ID, Topic: "t", Group: "g"})
