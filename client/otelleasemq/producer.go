@@ -15,7 +15,7 @@ import (
 )
 
 // If this is undefined, require the same version of leasemq and of this module.
-const _ = clienthook.ClientIsRelease0_12
+const _ = clienthook.ClientIsRelease0_13
 
 // Producer is a client.Producer whose Send, SendBatch, SendBatchInto, SendAsync and send groups create spans and
 // metrics, and propagate the trace context. Its other methods are unchanged.

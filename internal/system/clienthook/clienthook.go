@@ -19,9 +19,9 @@ func (Door[T]) opensTo(T) {}
 // Of returns the internal operations of owner.
 func Of[O interface{ opensTo(T) }, T ~struct{ Owner O }](owner O) T { return T{owner} }
 
-// ClientIsRelease0_12 is renamed in each release, so that the module otelleasemq of another release does not compile. That
+// ClientIsRelease0_13 is renamed in each release, so that the module otelleasemq of another release does not compile. That
 // module uses internal packages, whose behavior can change.
-const ClientIsRelease0_12 = true
+const ClientIsRelease0_13 = true
 
 // UsesOutbox reports that package outbox has made a row in this process. Package client reads it.
 var UsesOutbox atomic.Bool
