@@ -7,7 +7,7 @@ go 1.27.0
 replace github.com/leasemq/leasemq => ../..
 
 require (
-	github.com/leasemq/leasemq v0.0.0-20270109191654-48e56ebd85cd
+	github.com/leasemq/leasemq v0.0.0-20270110121046-40857c7f816c
 	go.opentelemetry.io/otel v1.48.0
 	go.opentelemetry.io/otel/metric v1.48.0
 	go.opentelemetry.io/otel/sdk v1.48.0
