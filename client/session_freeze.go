@@ -16,12 +16,20 @@ import (
 //
 // No push announces that a key or a group is paused. The limit on a prefetched job's wait covers that, so the time of a
 // freeze must count as waiting, even if the job has spent it in the socket.
+//
+// A CPU quota can stop a process so often that each round trip spans a stop. No answer would ever be recent enough, and
+// the consumer would start nothing. Of a series of stops, only the first few therefore count as freezes.
 
 const (
 	// minFreeze is how long the process must not have run. It exceeds the 100 ms of a CPU quota's usual period.
 	minFreeze = 500 * time.Millisecond
 	// freezeTick is how often an idle process notes that it runs. A freeze of minFreeze less this time may count too.
 	freezeTick = minFreeze / 2
+	// Stops form a series while the process runs for less than minFreeze between them. After freezesPerSeries stops,
+	// one counts only if it is over longerStopFactor times as long as the previous one, as when a throttled container
+	// is paused.
+	freezesPerSeries = 2
+	longerStopFactor = 2
 )
 
 // freezeWatch notices that the process has not run for minFreeze. Each start of a job shows that it runs, so a timer
@@ -34,6 +42,23 @@ type freezeWatch struct {
 	mu    sync.Mutex
 	users int
 	timer *time.Timer
+	stops stopSeries
+}
+
+// stopSeries tells freezes from throttling.
+type stopSeries struct {
+	count               int
+	lastEnd, lastLength int64
+}
+
+// add records a stop of at least minFreeze, and reports whether it is a freeze.
+func (s *stopSeries) add(from, to int64) bool {
+	if from-s.lastEnd >= int64(minFreeze) {
+		s.count = 0
+	}
+	isLonger := to-from > longerStopFactor*s.lastLength
+	s.count, s.lastEnd, s.lastLength = s.count+1, to, to-from
+	return s.count <= freezesPerSeries || isLonger
 }
 
 // begin keeps the watch running until end is called.
@@ -65,9 +90,11 @@ func (w *freezeWatch) tick() {
 
 // noteRunning needs mu.
 func (w *freezeWatch) noteRunning() {
-	now := int64(time.Since(w.epoch))
-	if now-w.ranAt.Load() >= int64(minFreeze) {
-		w.resumedAt.Store(now)
+	now, ranAt := int64(time.Since(w.epoch)), w.ranAt.Load()
+	if now-ranAt >= int64(minFreeze) {
+		if isFreeze := w.stops.add(ranAt, now); isFreeze {
+			w.resumedAt.Store(now)
+		}
 	}
 	w.ranAt.Store(now)
 }

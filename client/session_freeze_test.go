@@ -36,6 +36,60 @@ func TestOnlyALongStopCountsAsAFreeze(t *testing.T) {
 	})
 }
 
+func TestStopsInQuickSuccessionCountAsThrottling(t *testing.T) {
+	const brief, period = 100 * time.Millisecond, time.Second
+	synctest.Test(t, func(t *testing.T) {
+		w := freezeWatch{epoch: time.Now()}
+		time.Sleep(time.Hour)
+		w.ranAt.Store(int64(time.Hour))
+		for i, step := range []struct {
+			runs, stops time.Duration
+			isFreeze    bool
+		}{
+			{brief, period - brief, true},
+			{brief, period - brief, true},
+			{brief, period - brief, false},
+			{brief, period, false},
+			{brief, 3 * period, true}, // the throttled container is paused
+			{brief, period - brief, false},
+			{period, period - brief, true},
+			{brief, period - brief, true},
+		} {
+			for range step.runs / brief {
+				time.Sleep(brief)
+				w.noteRunning()
+			}
+			stoppedAt := time.Now()
+			time.Sleep(step.stops)
+			if got := w.hasFrozenSince(stoppedAt, time.Now()); got != step.isFreeze {
+				t.Errorf("step %d, %+v: got %v", i, step, got)
+			}
+		}
+	})
+}
+
+// Under a CPU quota with a long period, each answer can arrive during the next stop.
+func TestAThrottledWorkerStartsJobsAlthoughEachRoundTripSpansAStop(t *testing.T) {
+	bubble(t, func(t *testing.T, b *fakeBroker) {
+		h := newHeld()
+		s := stageFor(t, b, ConsumerOptions{}).run(h.handle)
+		defer s.end()
+		time.Sleep(time.Second)
+		for stops := 0; len(h.begun) == 0; stops++ {
+			if stops == 5 {
+				t.Fatalf("no job has started in %d periods", stops)
+			}
+			time.Sleep(minFreeze)
+			synctest.Wait()
+			s.c.freezes.pretendStop(minFreeze)
+			s.give("job")
+			if synctest.Wait(); len(s.by[changes]) > 0 {
+				s.given()
+			}
+		}
+	})
+}
+
 // resumedWithTwoJobs returns a consumer that has just resumed from a freeze. Its only worker is free, the jobs "a" and
 // "b" are prefetched, and its heartbeat is unanswered.
 func resumedWithTwoJobs(t *testing.T, b *fakeBroker) (*stage, *held, request) {
