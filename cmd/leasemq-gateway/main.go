@@ -122,8 +122,7 @@ func parseFlags(args []string, stdout io.Writer) (*config, error) {
 	f.StringVar(&c.key, "tls-key", "", "`FILE` with the certificate's private key")
 	f.BoolVar(&c.plaintext, "allow-plaintext", false, "accept clients without TLS although --tls-cert is set")
 	f.BoolVar(&c.create, "create", true, "create topics and groups on first use")
-	f.BoolVar(&c.widenFilters, "widen-filters", false,
-		"add a consumer's new tags to its group's filter once no consumer with the old tags remains")
+	f.BoolVar(&c.widenFilters, "widen-filters", false, "add a consumer's new tags to its group's filter")
 	f.StringSliceVar(&c.totalOrder, "total-order", nil,
 		"`TOPICS` that keep all their messages in order although they have several queues; separated by commas")
 	compress := f.String("compress", "auto",

@@ -10,7 +10,6 @@ import (
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/client/admin"
 	"github.com/leasemq/leasemq/codec"
-	"github.com/leasemq/leasemq/internal/gateway/remoting"
 	"github.com/leasemq/leasemq/internal/gateway/wire"
 )
 
@@ -106,21 +105,25 @@ func (c *testClient) wantRefusedFor(length time.Duration, expression, reason str
 	c.w.wantStatus(result, wire.Code_BAD_FILTER, reason)
 }
 
-func TestFilterIsWidenedOnceTheOldConsumerHasLeftAnotherGateway(t *testing.T) {
+func TestFilterIsWidenedAtOnceAndTheOldConsumerSkipsNothing(t *testing.T) {
 	inWorld(t, func(w *world, other *testGateway) {
-		old := other.classicClient().with(func(s *classicSettings) { s.tags = "A" })
-		old.listen(func(classicJob) bool { return true })
-		other.classicClient().with(func(s *classicSettings) { s.topic = "mail" }).listen(nil)
-		time.Sleep(time.Second)
+		w.bindWithTag("A")
+		old := other.classicClient().with(func(s *classicSettings) { s.tags = "A" }).openQueue(0)
+		old.wantNothing(time.Second)
 		g := w.startGateway(widening)
 		c := g.consumer("new")
-		c.wantRefusedFor(45*time.Second, "A || B", "no consumer with the old tags remains")
+		c.wantRefusedFor(time.Second, "*", "--all")
+		c.wantRefusedFor(time.Second, "B || C", "omits tags")
+		w.wantBodies(c.receiveAll(filtered("A || B")))
 
-		old.conn.Close()
-		c.wantRefusedFor(10*time.Second, "*", "--all")
-		c.wantRefusedFor(10*time.Second, "B || C", "omits tags")
-		w.wantSuccess(g.classicClient().trySend("B", "TAGS=B"))
-		w.wantBodies(c.receiveAll(filtered("A || B")), "B")
+		for _, pause := range []time.Duration{0, 10 * time.Second} { // the old consumer's gateway reads the filter again
+			old.wantNothing(pause)
+			w.wantSuccess(old.c.trySend("B", "TAGS=B"))
+			w.wantSuccess(old.c.trySend("A", "TAGS=A"))
+			old.finish(old.wantJob("A", time.Second))
+			old.commit()
+			w.wantBodies(c.receiveAll(filtered("A || B")), "B")
+		}
 		g.wantLog(`undo="leasemq group filter billing --topic orders --tag A"`)
 		w.wantBodies(c.receiveAll(filtered("A")))
 		time.Sleep(10 * time.Second) // the gateway forgets the filter that it has seen
@@ -149,8 +152,8 @@ func TestOldConsumerDoesNotUndoANarrowingButALaterDeploymentWidens(t *testing.T)
 		old.wantRefusedFor(time.Minute, "A || B", "to widen the filter, run")
 
 		time.Sleep(11 * time.Minute)
-		old.wantRefusedFor(5*time.Second, "A || B", "which the gateway widens")
 		old.receiveAll(filtered("A || B"))
+		g.wantLog("widened the filter")
 	})
 }
 
@@ -169,22 +172,6 @@ func (w *world) bindWithTag(tag string) {
 	w.check(w.admin.CreateTopicWith(w.Context(), testTopic, client.TopicOptions{Queues: 1}))
 	_, err := w.admin.Subscribe(w.Context(), testGroup, testTopic, client.SubscribeOptions{Tags: []string{tag}})
 	w.check(err)
-}
-
-func TestFilterIsWidenedBesideASessionThatDoesNotReadTheTopic(t *testing.T) {
-	inWorld(t, func(w *world, other *testGateway) {
-		w.bindWithTag("A")
-		other.consumer("of another topic")
-		q := w.startGateway(widening).classicClient().with(func(s *classicSettings) { s.tags = "A || B" }).openQueue(0)
-		w.wantSuccess(q.c.trySend("B", "TAGS=B"))
-		began, response := time.Now(), q.tryPull(5*time.Second)
-		for response.Code == remoting.BadFilter && time.Since(began) < time.Minute {
-			response = q.tryPull(5 * time.Second)
-		}
-		if w.wantSuccess(response); time.Since(began) < 30*time.Second {
-			w.Errorf("the filter was widened after only %v", time.Since(began))
-		}
-	})
 }
 
 // startGatewayWithRights starts a gateway whose access key K has only these rights.
@@ -206,5 +193,15 @@ func TestFilterIsNotWidenedForAUserWhoMayNotManageTheGroup(t *testing.T) {
 		w.bindWithTag("A")
 		c := w.startGatewayWithRights(widening, "consume *").client("new").sign("K", "secret")
 		c.wantRefusedFor(10*time.Second, "A || B", "may not manage the group")
+	})
+}
+
+func TestFilterOfAnAssignedGroupIsNotWidened(t *testing.T) {
+	inWorld(t, func(w *world, _ *testGateway) {
+		w.check(w.admin.CreateGroupWith(w.Context(), testGroup, client.GroupOptions{Assigned: true}))
+		w.createTopic(1)
+		_, err := w.admin.Subscribe(w.Context(), testGroup, testTopic, client.SubscribeOptions{Tags: []string{"A"}})
+		w.check(err)
+		w.startGateway(widening).consumer("c").wantRefusedFor(10*time.Second, "A || B", "to widen the filter, run")
 	})
 }

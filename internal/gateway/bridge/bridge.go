@@ -52,7 +52,7 @@ type Options struct {
 	DelayLevels []time.Duration
 	// TotalOrderTopics are treated like topics with one queue: their messages all get the same order key.
 	TotalOrderTopics []string
-	// WidenFilters adds a consumer's new tags to its group's filter, once no consumer with the old tags remains.
+	// WidenFilters adds a consumer's new tags to its group's filter.
 	WidenFilters bool
 	// Compression is CompressDefault or CompressNone. Bodies above 4 KiB are stored uncompressed in either case.
 	Compression client.Compression

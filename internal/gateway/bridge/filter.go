@@ -91,7 +91,7 @@ func (u *Upstream) CheckFilter(ctx context.Context, sub Subscription, consumer s
 		return Refuse(BadFilter, "the group has unsubscribed from the topic, and skips all its messages; "+
 			"to subscribe again, run: %s", sub.filterCommand(tags))
 	case len(tags) == 0 || len(matched) == all && all > 0:
-		if u.b.Options.WidenFilters && len(tags) > 0 && !u.wasNarrowedFrom(sub, tags) {
+		if u.mayWiden(sub, tags) {
 			return u.widenFilter(ctx, conn, sub, consumer, tags)
 		}
 		return Refuse(BadFilter, "the consumer asks for more tags than the group's filter has, and the group "+

@@ -40,7 +40,6 @@ type Upstream struct {
 
 	filters       sync.Map // of *matchedFilter, by subscription
 	replaced      sync.Map // of *matchedFilter, by subscription: the previous filter, and when it was last asked for
-	widerTags     sync.Map // of *widerTags, by subscription
 	unordered     sync.Map // the groups for which WarnAboutOrder has written its line
 	unprioritized sync.Map // the topics for which WarnAboutPriorities has written its line
 	checkable     sync.Map // the topics whose open transactions the user may list

@@ -159,8 +159,8 @@ func (x *consumer) prepare(ctx context.Context, c *conn, version int64) (p plan,
 	}
 	if x.session.Load() == nil {
 		s, err := x.upstream.Connected().Register(ctx, x.group, client.RegisterOptions{
-			ConsumerID: fmt.Sprintf("%s/%08x", c.name(), rand.Uint32()), ClientInfo: bridge.ClassicClientInfo(x.topic),
-			CloseGrace: closeGrace,
+			ConsumerID: fmt.Sprintf("%s/%08x", c.name(), rand.Uint32()),
+			ClientInfo: "classic RocketMQ client of " + x.topic, CloseGrace: closeGrace,
 		})
 		if err != nil {
 			return p, 0, err
