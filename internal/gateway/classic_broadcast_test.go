@@ -75,6 +75,25 @@ func TestBroadcastingConsumerBeginsAtItsFirstHeartbeat(t *testing.T) {
 	})
 }
 
+func TestBroadcastingConsumerThatSkipsItsHeartbeatCanSaveItsFirstOffset(t *testing.T) {
+	inWorld(t, func(w *world, g *testGateway) {
+		w.createTopic(1)
+		c := g.broadcaster()
+		// The route query of a producer in the same client looks like that of a consumer, and must not mark a start.
+		w.wantSuccess(c.call(remoting.Route, "", "topic", testTopic))
+		c.sendBodies("before the start")
+		time.Sleep(time.Second)
+		q := c.openAtEnd()
+		w.wantResponse(c.await(q.beginPull(15*time.Second), time.Second), remoting.NoMessage, "")
+
+		w.wantSuccess(c.heartbeat())
+		second := q.beginPull(15 * time.Second)
+		w.wantResponse(c.await(second, time.Second), noResponse, "")
+		c.sendBodies("after the start")
+		w.wantSuccess(c.await(second, time.Second))
+	})
+}
+
 func TestBroadcastingConsumerContinuesAfterItsOffsetHasBecomeInvalid(t *testing.T) {
 	inWorld(t, func(w *world, g *testGateway) {
 		w.createTopic(1)
@@ -123,6 +142,7 @@ func TestBroadcastingIsRefusedWhereItWouldDeliverTheWrongMessages(t *testing.T) 
 		sql := g.broadcaster().with(func(s *classicSettings) { s.language = "SQL92" })
 		w.wantResponse(sql.openAtEnd().tryPull(time.Second), remoting.BadFilter, "SQL")
 		q := g.broadcaster().openAtEnd()
+		q.wantNothing(time.Second)
 		w.check(w.admin.UpdateTopicWith(w.Context(), testTopic, client.TopicOptions{Queues: 33}))
 		w.wantResponse(q.tryPull(time.Second), remoting.Unsupported, "at most 32 queues")
 		g.wantMetric(`refused_consumers{code="40014",group="billing",topic="orders"} 1`)

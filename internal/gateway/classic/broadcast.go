@@ -48,7 +48,7 @@ type broadcasts struct {
 // broadcastStart is a consumer that has just declared a topic.
 type broadcastStart struct {
 	at     time.Time
-	tail   *tail // nil if the broker has not answered
+	tail   *tail // nil without a heartbeat, or if the broker has not answered
 	pulled [readQueues]bool
 }
 
@@ -66,9 +66,30 @@ func (x *tail) queueOffset(offset int64) uint64 {
 	return uint64(max(offset-x.clientOffset(0), 0))
 }
 
-// noteStarts records where the topics of new consumers end. A Java consumer asks for that only after its start method
-// has returned, and would miss what was sent in between. That method does wait for the response to its heartbeat.
-func (c *conn) noteStarts(keys []consumerKey) {
+// noteStarts records and returns the topics of a broadcasting group that it had not declared before. A Java client
+// skips a heartbeat while it sends another one, so the declaration may also come from a description.
+func (c *conn) noteStarts(group groupKey, before map[string]subscription) (keys []consumerKey) {
+	d, b := c.peer.declared(group.group), &c.broadcasts
+	if !d.broadcasts {
+		return nil
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.forgetOldStarts()
+	for topic := range d.topics {
+		if _, known := before[topic]; !known && len(b.starts) < maxBroadcastTopics {
+			key := consumerKey{group, topic}
+			b.starts[key], keys = &broadcastStart{at: time.Now()}, append(keys, key)
+		}
+	}
+	return keys
+}
+
+// noteStartOffsets records where the topics of new consumers end. A Java consumer asks for that only after its start
+// method has returned, and would miss what was sent in between. That method waits for the response to its heartbeat,
+// if it sends one. Its route query cannot take that role: it has no group and no access key, producers send the same
+// query, and it may go to another gateway.
+func (c *conn) noteStartOffsets(keys []consumerKey) {
 	ctx, cancel := context.WithTimeout(c.reading, startTimeout)
 	defer cancel()
 	for _, key := range keys {
@@ -76,14 +97,10 @@ func (c *conn) noteStarts(keys []consumerKey) {
 	}
 	b := &c.broadcasts
 	for _, key := range keys {
-		start := &broadcastStart{at: time.Now()}
-		if current, err := c.g.tails.get(ctx, key.upstream, key.topic); err == nil {
-			start.tail = current
-		}
+		current, err := c.g.tails.get(ctx, key.upstream, key.topic)
 		b.mu.Lock()
-		b.forgetOldStarts()
-		if len(b.starts) < maxBroadcastTopics {
-			b.starts[key] = start
+		if start := b.starts[key]; start != nil && err == nil {
+			start.tail = current
 		}
 		b.mu.Unlock()
 	}
@@ -195,6 +212,7 @@ func (p broadcastPull) checkDeclaration() error {
 	d := c.peer.declared(group)
 	if d.topics == nil && d.refusal == nil && !p.FromGo && time.Since(p.began) < describeTimeout {
 		c.describe(c.reading, group)
+		c.noteStarts(p.key.groupKey, nil)
 		d = c.peer.declared(group)
 	}
 	switch {

@@ -18,6 +18,7 @@ import org.apache.rocketmq.common.message.*;
 public class Checks {
     static final long PATIENCE_S = 180;
     static final int TIMEOUT_MS = 30_000;
+    static final int READ_QUEUES = 32;
     static final AclClientRPCHook KEY = new AclClientRPCHook(new SessionCredentials("KEY", "SECRET"));
     static String address;
     static DefaultMQProducer producer;
@@ -275,6 +276,11 @@ public class Checks {
         for (Inbox inbox : inboxes) { // the package of the enum depends on the version
             inbox.consumer.setMessageModel(inbox.consumer.getMessageModel().valueOf("BROADCASTING"));
             inbox.listen(m -> true);
+        }
+        // The consumers of all checks share a client, so start() may have skipped its heartbeat.
+        for (Inbox inbox : inboxes) {
+            var queues = inbox.consumer.getDefaultMQPushConsumerImpl().getRebalanceImpl().getProcessQueueTable();
+            await("the consumer's queues", () -> queues.size() == READ_QUEUES);
         }
         List<String> bodies = numbers(100);
         for (String body : bodies) producer.send(message(topic, body));
