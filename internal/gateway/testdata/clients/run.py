@@ -104,7 +104,7 @@ def check_language(language: str, work: Path) -> bool:
         "node": ["node", HERE / "checks.js"],
         "classic47": [*java, HERE / "classic/Checks.java"],
         "classic49": [*java, "-Dtls.enable=true", HERE / "classic/Checks.java"],
-        "classic53": [*java, "-Drocketmq.serialize.type=ROCKETMQ", HERE / "classic/Checks.java"],  # binary headers
+        "classic55": [*java, "-Drocketmq.serialize.type=ROCKETMQ", HERE / "classic/Checks.java"],  # binary headers
         "starter": [*java, HERE / "classic/checks/StarterChecks.java"],
         "stream": [*java, HERE / "classic/checks/StreamChecks.java"],
         "go": [INSTALLED / "go/checks", "-test.parallel=16"],

@@ -10,10 +10,18 @@
       <artifactId>rocketmq-client</artifactId>
       <version>${rocketmq}</version>
     </dependency>
-    <dependency>
-      <groupId>org.apache.rocketmq</groupId>
-      <artifactId>rocketmq-acl</artifactId>
-      <version>${rocketmq}</version>
-    </dependency>
   </dependencies>
+  <profiles>
+    <!-- In version 4, access keys are a library of their own. -->
+    <profile>
+      <id>acl</id>
+      <dependencies>
+        <dependency>
+          <groupId>org.apache.rocketmq</groupId>
+          <artifactId>rocketmq-acl</artifactId>
+          <version>${rocketmq}</version>
+        </dependency>
+      </dependencies>
+    </profile>
+  </profiles>
 </project>
