@@ -1,8 +1,13 @@
 package broker_test
 
 import (
+	"archive/tar"
+	"compress/gzip"
 	"errors"
+	"flag"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -112,6 +117,9 @@ func TestEveryArchiveOpensWhole(t *testing.T) {
 		if format := files.Format(t); format != a.Format {
 			t.Fatalf("the archive has format %d, want %d", format, a.Format)
 		}
+		if a.HasFeaturesOf16() {
+			files.WantAllOfFormat16(t)
+		}
 		t.Run("normally", func(t *testing.T) {
 			withArchive(t, a, files, func(t *testing.T, b *archivedBroker) {
 				b.wantWhole()
@@ -144,4 +152,44 @@ func TestEveryArchiveOpensWhole(t *testing.T) {
 			}
 		})
 	})
+}
+
+var newFeaturesArchive = flag.String("new-features-archive", "", "store the directory of TestWriteArchive in testdata")
+
+// TestWriteArchive lets a client fill a directory, before and after a snapshot.
+func TestWriteArchive(t *testing.T) {
+	if *newFeaturesArchive == "" {
+		t.Skip("only with -new-features-archive")
+	}
+	dir := testdir.New(t)
+	synctest.Test(t, func(t *testing.T) {
+		e, err := broker.Open(broker.Options{
+			Dir: dir, SegmentBytes: 64 << 10, IO: mmaplog.IOStaged, RingBytes: 1 << 20, Clock: brokertest.NewClock(),
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		server := brokertest.New(e)
+		defer e.Abort() // without a further snapshot
+		defer server.Close()
+		c := archives.Archive{}.Dial(t, server.Dial)
+		time.Sleep(time.Second)
+		archives.WriteFormat16(t, c, "old-")
+		time.Sleep(time.Second)
+		if _, err := e.Snapshot(); err != nil {
+			t.Fatal(err)
+		}
+		archives.WriteFormat16(t, c, "new-")
+		time.Sleep(time.Second)
+	})
+	// Released archives must not change, so none is replaced.
+	f, err := os.OpenFile(filepath.Join("testdata", *newFeaturesArchive), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+	if err != nil {
+		t.Fatal(err)
+	}
+	zipped := gzip.NewWriter(f)
+	files := tar.NewWriter(zipped)
+	if err := errors.Join(files.AddFS(os.DirFS(dir)), files.Close(), zipped.Close(), f.Close()); err != nil {
+		t.Fatal(err)
+	}
 }

@@ -153,6 +153,9 @@ func TestEveryArchiveOpensWhole(t *testing.T) {
 			if format := d.Format(t); format != a.Format {
 				t.Fatalf("a node has format %d, want %d", format, a.Format)
 			}
+			if a.HasFeaturesOf16() {
+				d.WantAllOfFormat16(t)
+			}
 		}
 		t.Run("normally", func(t *testing.T) {
 			withArchive(t, a, dirs, nil, func(t *testing.T, c archivedCluster) {

@@ -19,6 +19,7 @@ import (
 	"github.com/leasemq/leasemq/internal/storage/snapshot"
 	"github.com/leasemq/leasemq/internal/system/clienthook"
 	"github.com/leasemq/leasemq/internal/system/plumbing"
+	"github.com/leasemq/leasemq/internal/testing/archives"
 	"github.com/leasemq/leasemq/mmaplog"
 	"github.com/leasemq/leasemq/protocol"
 )
@@ -47,6 +48,7 @@ func TestWriteArchive(t *testing.T) {
 		s.writeVersion13("old-")
 		s.writeVersion14("old-")
 		s.writeVersion15("old-")
+		archives.WriteFormat16(t, s.Client, "old-")
 		for _, size := range []int{70, 1} { // the second batch declares that the first was answered
 			_, err := s.producer.SendBatch(s.ctx, "old-done", slices.Repeat([]*client.Message{{}}, size))
 			must(t, err)
@@ -66,6 +68,7 @@ func TestWriteArchive(t *testing.T) {
 		s.writeVersion13("new-")
 		s.writeVersion14("new-")
 		s.writeVersion15("new-")
+		archives.WriteFormat16(t, s.Client, "new-")
 		_, err := s.producer.Send(s.ctx, &client.Message{Topic: topic, Body: []byte("delayed"), Delay: time.Minute})
 		must(t, err)
 		s.sendAlone(1, 100)

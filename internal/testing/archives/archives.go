@@ -56,6 +56,8 @@ var Single = []Archive{
 	{"version13-jobs.tar.gz", 13, time.Date(2027, 1, 5, 6, 31, 0, 0, time.UTC), Password},
 	{"version14.tar.gz", 14, christmas.Add(10 * time.Minute), "root"},
 	{"version15.tar.gz", 15, christmas.Add(10 * time.Minute), "root"},
+	{"version16.tar.gz", 16, christmas.Add(10 * time.Minute), "root"},
+	{"version16-features.tar.gz", 16, bubbleStart.Add(time.Minute), ""},
 }
 
 // Clusters lists the archives of clusters.
@@ -70,6 +72,7 @@ var Clusters = []Archive{
 	{"version13-jobs.zip", 13, christmas, Password},
 	{"version14.zip", 14, bubbleStart.Add(time.Minute), Password},
 	{"version15.zip", 15, bubbleStart.Add(time.Minute), Password},
+	{"version16.zip", 16, bubbleStart.Add(time.Minute), Password},
 }
 
 // Each runs a parallel subtest for each archive of a list, with the archive's directories. It fails if the list omits an
@@ -159,7 +162,7 @@ func readZip(t *testing.T, path string) []Directory {
 	return nodes
 }
 
-func must(t *testing.T, err error) {
+func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)

@@ -44,6 +44,10 @@ func (a Archive) WantWhole(t *testing.T, c *client.Client) {
 	} else {
 		time.Sleep(2500 * time.Millisecond)
 	}
+	if a.HasFeaturesOf16() {
+		wantFormat16(t, c, "old-")
+		wantFormat16(t, c, "new-")
+	}
 	got := describe(t, c)
 	name, _, _ := strings.Cut(a.Name, ".")
 	path := filepath.Join(a.testdata(t), "contents", name+".txt")
