@@ -4,12 +4,14 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/leasemq/leasemq/client"
 	"github.com/leasemq/leasemq/internal/testing/testwait"
@@ -23,21 +25,21 @@ func TestUpgradeUnderLoadRunsEachJobOnce(t *testing.T) {
 	for name, end := range map[string]func(*testNode) error{"shutdowns": shutDown, "kills": kill} {
 		t.Run("a single broker with "+name, func(t *testing.T) {
 			u := startOldBroker(t, old, "")
-			_, worker := u.checkUpgrade(u.nodes["a"].plain, end)
-			worker.checkSuccessor(u.nodes["a"].plain)
+			checkRest := u.checkUpgrade(u.nodes["a"].plain, end)
+			checkRest(u.nodes["a"].plain)
 		})
 	}
 	t.Run("a cluster", func(t *testing.T) {
 		u := startOldNodes(t, old, "")
-		_, worker := u.checkUpgrade(u.nodes.addrs(), shutDown)
-		worker.checkSuccessor(u.nodes.addrs())
+		checkRest := u.checkUpgrade(u.nodes.addrs(), shutDown)
+		checkRest(u.nodes.addrs())
 	})
 	t.Run("a standby", func(t *testing.T) {
 		u := startOldBroker(t, old, "")
 		source := u.nodes["a"].plain
 		config, dir, web := standbyConfig(t, source)
 		stopStandby := startStandbyOf(t, old, config, web)
-		sent, worker := u.checkUpgrade(source, func(n *testNode) error {
+		checkRest := u.checkUpgrade(source, func(n *testNode) error {
 			stopStandby()
 			stopStandby = startStandby(t, config, web)
 			u.awaitSends(20)
@@ -46,15 +48,13 @@ func TestUpgradeUnderLoadRunsEachJobOnce(t *testing.T) {
 		succeeds(t, "", "broker", "move", "--addr", source)
 		stopStandby()
 		wantAll(t, succeeds(t, "", "standby", "promote", "--config", config, "--yes").stderr, "The copy is complete")
-		promoted := startBroker(t, dir, "").Addr
-		wantJobsDone(t, promoted, sent)
-		worker.checkSuccessor(promoted)
+		checkRest(startBroker(t, dir, "").Addr)
 	})
 }
 
 func TestUpgradeOfShardsUnderLoadKeepsEachKeyInOrder(t *testing.T) {
 	t.Parallel()
-	const keys = 16
+	const keys, maxBacklog = 16, 64
 	old := buildLastRelease(t)
 	shards := map[string]*upgrade{"a": startOldBroker(t, old, "shard: a\n"), "b": startOldBroker(t, old, "shard: b\n")}
 	list := fmt.Sprintf("a=%s,b=%s", shards["a"].nodes["a"].plain, shards["b"].nodes["a"].plain)
@@ -82,6 +82,8 @@ func TestUpgradeOfShardsUnderLoadKeepsEachKeyInOrder(t *testing.T) {
 			})
 		})
 	}
+	sites := []string{shards["a"].nodes["a"].plain, shards["b"].nodes["a"].plain}
+	events := startEvents(t, old, sites, "--shards", list)
 	sending, stopSending := context.WithCancel(t.Context())
 	var sender sync.WaitGroup
 	defer sender.Wait()
@@ -89,6 +91,10 @@ func TestUpgradeOfShardsUnderLoadKeepsEachKeyInOrder(t *testing.T) {
 	sender.Go(func() {
 		for p := all.Producer(client.ProducerOptions{}); sending.Err() == nil; {
 			n := sent.Load()
+			if n-handled.Load() > maxBacklog {
+				time.Sleep(10 * time.Millisecond)
+				continue
+			}
 			m := &client.Message{Topic: "orders", Key: fmt.Sprint(n), OrderKey: fmt.Sprint("customer-", n%keys)}
 			if _, err := p.Send(t.Context(), m); err != nil {
 				t.Errorf("send %d has failed: %v", n, err)
@@ -104,10 +110,13 @@ func TestUpgradeOfShardsUnderLoadKeepsEachKeyInOrder(t *testing.T) {
 
 	awaitJobs()
 	for _, shard := range shards {
+		shard.backUp(shard.nodes["a"].plain)
 		shard.shutDown("a")
 		shard.start("a", "")
 		awaitJobs()
+		events.awaitProgress()
 	}
+	events.stop()
 	stopSending()
 	sender.Wait()
 	testwait.Until(t, "all jobs", func() bool { return handled.Load() == sent.Load() })
@@ -116,6 +125,7 @@ func TestUpgradeOfShardsUnderLoadKeepsEachKeyInOrder(t *testing.T) {
 		ranByOldWorkers += worker.finish()
 		worker.checkSuccessor(shards[name].nodes["a"].plain)
 	}
+	events.finish(sites...)
 	if ranByOldWorkers != sent.Load() {
 		t.Errorf("the old workers have run %d of %d jobs", ranByOldWorkers, sent.Load())
 	}
@@ -134,9 +144,16 @@ func startOldBroker(t *testing.T, old, settings string) *upgrade {
 	return u
 }
 
-// checkUpgrade upgrades all nodes, and checks that each job runs once. It returns the number of jobs of each group, and
-// a worker of the old release that has shut down. end ends a node's process.
-func (u *upgrade) checkUpgrade(addr string, end func(*testNode) error) (map[string]uint64, *oldWorker) {
+// backUp takes the backup with which an upgrade begins.
+func (u *upgrade) backUp(addr string) {
+	dir := filepath.Join(u.t.TempDir(), "backup")
+	runRelease(u.t, u.old, addr, "backup "+dir)
+	runRelease(u.t, u.old, addr, "backup verify "+dir)
+}
+
+// checkUpgrade upgrades all nodes, and checks that each job runs once. end ends a node's process. A suspended job and
+// the events of paused keys remain. checkRest finishes them at the same site, or at one that has replaced it.
+func (u *upgrade) checkUpgrade(addr string, end func(*testNode) error) (checkRest func(addr string)) {
 	t := u.t
 	for _, group := range []string{"g", "long", "backlog"} {
 		succeeds(t, "", strings.Fields(fmt.Sprintf("group create %s %s --addr %s", group, lastingRules, addr))...)
@@ -146,16 +163,20 @@ func (u *upgrade) checkUpgrade(addr string, end func(*testNode) error) (map[stri
 	t.Cleanup(func() { c.Close() })
 	u.startLoad(addr)
 	worker := startOldWorker(t, u.old, addr, "jobs")
+	u.backUp(addr) // before the load has written much
 	finishLongJob := startLongJob(t, c)
 	b := sendSingly(t, c)
 	b.popAndAckHalf()
+	events := startEvents(t, u.old, []string{addr}, "--addr", addr)
 
 	for _, name := range slices.Sorted(maps.Keys(u.nodes)) {
 		noError(t, end(u.nodes[name]))
 		u.start(name, "")
 		u.awaitWhole()
 		u.awaitSends(20)
+		events.awaitProgress()
 	}
+	events.stop()
 	b.finish()
 	finishLongJob()
 	u.finishLoad()
@@ -168,7 +189,11 @@ func (u *upgrade) checkUpgrade(addr string, end func(*testNode) error) (map[stri
 		t.Errorf("%d jobs of the load were repeated", n)
 	}
 	t.Logf("the load had %d jobs, and the backlog %d", u.sent.Load(), backlogJobs)
-	return sent, worker
+	return func(addr string) {
+		wantJobsDone(t, addr, sent)
+		events.finish(addr)
+		worker.checkSuccessor(addr)
+	}
 }
 
 // wantJobsDone waits until each group has finished the given number of jobs, and has no others.
