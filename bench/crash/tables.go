@@ -58,6 +58,7 @@ func roundsTable(w io.Writer, r *drill.RoundsReport) {
 		"at most %d MiB, %d MiB at the end, limit %d MiB\t%s", r.LogBytesMax>>20, r.LogBytes[len(r.LogBytes)-1]>>20, r.LogBytesLimit>>20, mark)
 	t.row("snapshots, segments removed, copies", "%d, %d, %d", r.Snapshots, r.SegmentsRemoved, r.CopiedForward)
 	t.row("messages stored, delivered in blocks", "%d, %d", r.Blocks.Stored, r.Blocks.Delivered)
+	t.row("members with keys retried, dead", "%d, %d", r.Blocks.Retried, r.Blocks.Dead)
 }
 
 func groupRows(t table, group string, v *drill.Verdict, again *drill.RegrantVerdict, ends *drill.EndingVerdict) {

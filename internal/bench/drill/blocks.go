@@ -1,11 +1,36 @@
 package drill
 
-import "fmt"
+import (
+	"fmt"
+	"math/rand/v2"
+	"strconv"
 
-// BlockUse shows whether a run has tested blocks. Its counts are sums of samples, so only a count of 0 is exact.
+	"github.com/leasemq/leasemq/client"
+)
+
+// blockKeys is the number of keys and of order keys that AddKeys chooses from.
+const blockKeys = 64
+
+// AddKeys gives keys and order keys to the messages of a batch that the producer will pack, so that a key identifies a
+// member of a block. The bodies must be small enough for that.
+func AddKeys(messages []*client.Message, random *rand.Rand) {
+	isPackable := func(i int) bool { return i >= 0 && i < len(messages) && messages[i].Delay == 0 }
+	for i, m := range messages {
+		if isPackable(i) && (isPackable(i-1) || isPackable(i+1)) {
+			m.Key, m.OrderKey = strconv.Itoa(random.IntN(blockKeys)), strconv.Itoa(random.IntN(blockKeys))
+		}
+	}
+}
+
+// BlockUse shows whether a run has tested blocks.
 type BlockUse struct {
+	// These counts are sums of samples, so only a count of 0 is exact.
 	Stored    uint64 `json:"messages_stored"`
 	Delivered uint64 `json:"messages_delivered"` // in whole blocks
+
+	// These count the members that have keys from AddKeys.
+	Retried uint64 `json:"members_retried"` // deliveries after a failed attempt
+	Dead    uint64 `json:"members_dead"`
 
 	isCounted bool // the previous release has no blocks
 }
@@ -24,4 +49,13 @@ func (u *BlockUse) Check() error {
 			u.Stored, u.Delivered)
 	}
 	return nil
+}
+
+// CheckMembers is Check for a run that is long enough to have retried members and dead members.
+func (u *BlockUse) CheckMembers() error {
+	if u.isCounted && min(u.Retried, u.Dead) == 0 {
+		return fmt.Errorf("bench: the run has not tested blocks: %d members with keys were retried, and %d were dead",
+			u.Retried, u.Dead)
+	}
+	return u.Check()
 }

@@ -44,6 +44,9 @@ func (l *long) produce(ctx context.Context, c *client.Client, random *rand.Rand)
 		case 1:
 			l.sendKeyed(ctx, p, messages, first, random)
 		default:
+			if random.IntN(2) == 0 {
+				AddKeys(messages, random)
+			}
 			called := l.now()
 			results, _ := p.SendBatch(ctx, roundsTopic, messages)
 			for i := range results {

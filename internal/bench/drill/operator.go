@@ -63,6 +63,8 @@ type operator struct {
 	random *rand.Rand
 	conn   *bench.FrameConn // nil while disconnected
 	wanted chan unwanted
+	// deadMembers has the numbers of the listed dead letters that have keys from AddKeys.
+	deadMembers map[uint64]bool
 }
 
 // unwanted is a message to cancel.
@@ -72,7 +74,10 @@ type unwanted struct {
 }
 
 func newOperator(r *rounds) *operator {
-	return &operator{r: r, random: rand.New(rand.NewPCG(r.o.Seed, 1<<34)), wanted: make(chan unwanted, 64)}
+	return &operator{
+		r: r, random: rand.New(rand.NewPCG(r.o.Seed, 1<<34)), wanted: make(chan unwanted, 64),
+		deadMembers: map[uint64]bool{},
+	}
 }
 
 // mayCancel selects one message from some batches for cancellation. first is the number of the batch's first message.
@@ -212,6 +217,9 @@ func (o *operator) found(x *protocol.DeadLetter, called time.Duration) (f deadFo
 		b.Endings.Unexplained(number, fmt.Sprintf("failed %d times, expired %d, lost its session %d", x.Failures, x.Expiries, x.SessionLosses))
 	case strings.HasPrefix(x.Error, "order") && x.Error != badReason(number):
 		b.Endings.Unexplained(number, "its error is "+x.Error)
+	}
+	if len(message.Key) > 0 {
+		o.deadMembers[number] = true
 	}
 	f = deadFound{protocol.DeadRef{Queue: x.Queue, Offset: x.Offset, Token: x.Token}, number, 0}
 	f.known = b.Endings.Dead(number, x.Token, called, o.r.now())

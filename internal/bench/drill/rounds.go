@@ -40,6 +40,10 @@ const (
 	// mostLogBytes bounds the size of the log with that backlog. It allows for retention, which rechecks a needed
 	// segment only every ten seconds, and for the lag of the two snapshots that must cover a deleted segment.
 	mostLogBytes = 128 << 20
+
+	// minDeathsWithMembers is the number of deaths from which a run must have had dead members of blocks with keys. A
+	// quarter of the messages are such members.
+	minDeathsWithMembers = 100
 )
 
 // RoundsOptions configure Rounds.
@@ -133,6 +137,8 @@ type rounds struct {
 	sends, acks  atomic.Uint64 // confirmed ones
 	again        atomic.Uint64 // redeliveries
 	sessionsLost atomic.Uint64
+
+	retriedMembers atomic.Uint64 // see BlockUse.Retried
 }
 
 // roundsLoad defines the clients' behavior and the failures of a run.
@@ -304,10 +310,14 @@ func (r *rounds) runClients(ctx context.Context) (err error) {
 		}
 	}
 	r.sum()
-	if r.report.Broken() {
+	r.report.Blocks.Retried, r.report.Blocks.Dead = r.retriedMembers.Load(), uint64(len(r.operator.deadMembers))
+	switch {
+	case r.report.Broken():
 		return nil // the violation matters more
+	case r.report.WorkerEndings.Died < minDeathsWithMembers:
+		return r.report.Blocks.Check()
 	}
-	return r.report.Blocks.Check()
+	return r.report.Blocks.CheckMembers()
 }
 
 // killRounds lets traffic run and then kills the broker, o.Rounds times.

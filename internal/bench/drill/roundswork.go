@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"strconv"
 	"time"
 
 	"github.com/leasemq/leasemq/client"
@@ -59,9 +58,7 @@ func (r *rounds) produce(ctx context.Context, c *client.Client, random *rand.Ran
 		p := plain
 		if random.IntN(keyedOneOf) == 0 {
 			p = compressing
-			for _, m := range messages {
-				m.Key = strconv.Itoa(random.IntN(mostSend))
-			}
+			AddKeys(messages, random)
 		}
 		called := r.now()
 		// Use ctx instead of r.sending, so that the last batch still gets its answer.
@@ -200,6 +197,9 @@ func (h *holder) pop(ctx context.Context, most int) []held {
 		h.book.Endings.Delivered(number, d.Token, called, d.Checkpoint)
 		if d.Attempt > 1 {
 			r.again.Add(1)
+		}
+		if d.Failures > 0 && d.Key() != "" {
+			r.retriedMembers.Add(1)
 		}
 		taken = append(taken, held{Delivery: d, number: number, name: h.book.leases.Delivered(DeliveryNote{
 			Number: number, ID: d.ID, Token: d.Token, Attempt: d.Attempt, Session: h.number,
