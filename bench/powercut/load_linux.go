@@ -26,6 +26,8 @@ const (
 	// minAcksWithBlocks is the number of acks from which a series must have stored and delivered blocks. Few early cuts
 	// may leave no time for that.
 	minAcksWithBlocks = 1000
+	// minAcksWithMembers is the number from which it must also have had retried members and dead members.
+	minAcksWithMembers = 20_000
 	// storeFailed is the exit code of a broker whose disk has failed.
 	storeFailed = 3
 )
@@ -108,7 +110,12 @@ func (s *series) runLoad(ctx context.Context, fileSystem string, nodes int) (sum
 	if v.Acked < minAcksWithBlocks {
 		return summary, nil
 	}
-	return summary + "; with blocks", l.blocks.use.Check()
+	use := &l.blocks.use
+	summary += fmt.Sprintf("; with blocks, of whose members with keys %d were retried and %d dead", use.Retried, use.Dead)
+	if v.Acked < minAcksWithMembers {
+		return summary, use.Check()
+	}
+	return summary, use.CheckMembers()
 }
 
 func (l *load) setUp(ctx context.Context, fileSystem string, nodes int) error {

@@ -28,6 +28,11 @@ const (
 	popAwait   = 100 * time.Millisecond
 	lease      = time.Second // short, because each cut abandons leases
 
+	// Among the members of blocks that have keys, one in failOneOf fails once, and one in dieOneOf is rejected. The dead
+	// ones are retried after the last cut, so the ledger notices their loss.
+	failOneOf, dieOneOf = 20, 101
+	rejection           = "it is rejected"
+
 	smallBodyBytes = 400
 	largeBodyBytes = 20_000
 	// Spans of this many messages alternately have random bodies and bodies that shrink to half.
@@ -55,6 +60,9 @@ type traffic struct {
 type blockSamples struct {
 	mu  sync.Mutex
 	use drill.BlockUse
+
+	// Only the consumer uses rejectsNone and the counts of members in use, and there is one consumer at a time.
+	rejectsNone bool
 }
 
 // take reads the counters, unless they have already shown that blocks were stored and delivered whole.
@@ -86,7 +94,7 @@ func startTraffic(ctx context.Context, addr string, ledger *drill.Ledger, blocks
 			t.running.Go(func() { t.produce(ctx, c, rand.New(rand.NewPCG(seed, i))) })
 		}
 		for consume && ctx.Err() == nil {
-			_ = consumeUntil(ctx, c, ledger, func(*client.Batch) bool { return false })
+			_ = consumeUntil(ctx, c, ledger, blocks, func(*client.Batch) bool { return false })
 		}
 	})
 	return t
@@ -120,11 +128,15 @@ func (t *traffic) produce(ctx context.Context, c *client.Client, random *rand.Ra
 	for ctx.Err() == nil {
 		messages := make([]*client.Message, 1+random.IntN(maxBatch))
 		first := t.ledger.Reserve(len(messages))
+		maxBodyBytes := int(t.maxBodyBytes.Load())
 		for i := range messages {
-			messages[i] = &client.Message{Body: body(first+uint64(i), 16+random.IntN(int(t.maxBodyBytes.Load())))}
+			messages[i] = &client.Message{Body: body(first+uint64(i), 16+random.IntN(maxBodyBytes))}
 			if random.IntN(delayOneOf) == 0 {
 				messages[i].Delay = time.Duration(random.Int64N(int64(maxDelay)))
 			}
+		}
+		if maxBodyBytes == smallBodyBytes && random.IntN(2) == 0 {
+			drill.AddKeys(messages, random)
 		}
 		results, err := p.SendBatch(ctx, topic, messages)
 		for i := range results {
@@ -145,7 +157,9 @@ func (t *traffic) produce(ctx context.Context, c *client.Client, random *rand.Ra
 }
 
 // consumeUntil pops and acks in a new session, until done returns true for a batch or a pop fails.
-func consumeUntil(ctx context.Context, c *client.Client, ledger *drill.Ledger, done func(*client.Batch) bool) error {
+func consumeUntil(ctx context.Context, c *client.Client, ledger *drill.Ledger, blocks *blockSamples,
+	done func(*client.Batch) bool,
+) error {
 	session, err := c.Register(ctx, group, client.RegisterOptions{})
 	if err != nil {
 		return err
@@ -155,20 +169,40 @@ func consumeUntil(ctx context.Context, c *client.Client, ledger *drill.Ledger, d
 		if err != nil || done(batch) {
 			return err
 		}
-		ack(ctx, session, ledger, batch.Deliveries)
+		settle(ctx, session, ledger, blocks, batch.Deliveries)
 		batch.Release()
 	}
 }
 
-// ack checks and acks deliveries, and records both steps.
-func ack(ctx context.Context, session *client.Session, ledger *drill.Ledger, deliveries []*client.Delivery) {
-	numbers := make([]uint64, len(deliveries))
-	for i, d := range deliveries {
-		numbers[i] = ^uint64(0) // the ledger counts an unknown number as damage
+// settle checks deliveries, fails or rejects a few, and acks the others. It records the deliveries and the acks.
+func settle(ctx context.Context, session *client.Session, ledger *drill.Ledger, blocks *blockSamples, all []*client.Delivery) {
+	var numbers []uint64
+	var deliveries []*client.Delivery
+	var failures []client.Change
+	for _, d := range all {
+		number := ^uint64(0) // the ledger counts an unknown number as damage
 		if b, err := d.Body(); err == nil && len(b) >= 8 && bytes.Equal(b, body(binary.LittleEndian.Uint64(b), len(b))) {
-			numbers[i] = binary.LittleEndian.Uint64(b)
+			number = binary.LittleEndian.Uint64(b)
 		}
-		ledger.Delivered(numbers[i], d.Token)
+		ledger.Delivered(number, d.Token)
+		isMember := d.Key() != ""
+		if isMember && d.Failures > 0 {
+			blocks.use.Retried++
+		}
+		switch {
+		case isMember && number%dieOneOf == 0 && !blocks.rejectsNone:
+			failures = append(failures, client.Change{Delivery: d, Cause: client.CauseReject, Reason: rejection})
+		case isMember && number%failOneOf == 0 && d.Failures == 0:
+			failures = append(failures, client.Change{Delivery: d, Cause: client.CauseFailed, Reason: "it fails once"})
+		default:
+			numbers, deliveries = append(numbers, number), append(deliveries, d)
+		}
+	}
+	if len(failures) > 0 {
+		_, _ = session.ChangeInvisible(ctx, failures)
+	}
+	if len(deliveries) == 0 {
+		return
 	}
 	results, _ := session.Ack(ctx, deliveries...)
 	for i, result := range results {
@@ -183,7 +217,7 @@ func ack(ctx context.Context, session *client.Session, ledger *drill.Ledger, del
 	}
 }
 
-// drain consumes until no message is delayed, ready, leased or retrying.
+// drain retries the dead letters, and consumes until no message is delayed, ready, leased or retrying.
 func drain(ctx context.Context, addr string, ledger *drill.Ledger, blocks *blockSamples) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
@@ -192,15 +226,23 @@ func drain(ctx context.Context, addr string, ledger *drill.Ledger, blocks *block
 		return err
 	}
 	defer c.Close()
+	blocks.rejectsNone = true
+	dead, err := c.RetryDead(ctx, group, client.DeadQuery{Error: rejection}, client.DeadOptions{})
+	if err != nil {
+		return err
+	}
 	for pending := uint64(1); pending > 0; {
 		if pending, err = admin.CountDelayed(ctx, c, topic); err != nil {
 			return err
 		}
-		err := consumeUntil(ctx, c, ledger, func(b *client.Batch) bool { return len(b.Deliveries) == 0 && b.Leased+b.Waiting == 0 })
+		err := consumeUntil(ctx, c, ledger, blocks, func(b *client.Batch) bool {
+			return len(b.Deliveries) == 0 && b.Leased+b.Waiting == 0
+		})
 		if err != nil {
 			return err
 		}
 	}
 	blocks.take(ctx, c)
+	blocks.use.Dead = dead.Done
 	return nil
 }
