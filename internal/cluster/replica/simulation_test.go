@@ -85,6 +85,9 @@ func simulate(t *testing.T, seed uint64) *cluster {
 	if testsize.Long() || seed%2 == 0 {
 		finishes = append(finishes, c.startStepLoad().finish)
 	}
+	if testsize.Long() {
+		finishes = append(finishes, c.startBlockLoad())
+	}
 	if seed%5 == 3 {
 		finishes = append(finishes, c.startLingering())
 	}
