@@ -19,6 +19,9 @@ type inode struct {
 	// clean maps the offset of each page whose flush has failed to its contents at that time. Later flushes skip such a
 	// page, as the kernel does, until it is written again.
 	clean map[int64][]byte
+	// All writes since the last successful flush of the file lie in [dirtyFrom, dirtyTo), unless it has been mapped.
+	dirtyFrom, dirtyTo int64
+	wasMapped          bool
 }
 
 func (n *inode) size() int64 {
@@ -39,6 +42,20 @@ func (n *inode) flush(from, to int64) {
 	}
 }
 
+// flushAll makes the file durable, except for the pages in clean.
+func (n *inode) flushAll() {
+	size := int64(len(n.cur))
+	if more := len(n.cur) - len(n.durable); more > 0 {
+		n.durable = append(n.durable, make([]byte, more)...)
+	}
+	if n.wasMapped {
+		n.flush(0, size)
+	} else {
+		n.flush(n.dirtyFrom&^(pageBytes-1), min((n.dirtyTo+pageBytes-1)&^(pageBytes-1), size))
+	}
+	n.dirtyFrom, n.dirtyTo = 0, 0
+}
+
 // lose records that a flush of [from, to) has failed.
 func (n *inode) lose(from, to int64) {
 	if n.clean == nil {
@@ -55,6 +72,10 @@ func (n *inode) lose(from, to int64) {
 
 // dirty records that [from, to) was written.
 func (n *inode) dirty(from, to int64) {
+	if n.dirtyTo == 0 {
+		n.dirtyFrom = from
+	}
+	n.dirtyFrom, n.dirtyTo = min(n.dirtyFrom, from), max(n.dirtyTo, to)
 	for page := from &^ (pageBytes - 1); page < to && len(n.clean) > 0; page += pageBytes {
 		delete(n.clean, page)
 	}
@@ -207,10 +228,7 @@ func (f *openFile) flush(op string) error {
 		}
 		return err
 	}
-	if more := len(n.cur) - len(n.durable); more > 0 {
-		n.durable = append(n.durable, make([]byte, more)...)
-	}
-	n.flush(0, int64(len(n.cur)))
+	n.flushAll()
 	return nil
 }
 
@@ -225,6 +243,7 @@ func (f *file[M]) Map() (M, error) {
 	defer n.mu.Unlock()
 	// From now on the slices must not be reallocated, and flushes copy only ranges.
 	n.durable = append(n.durable, make([]byte, len(n.cur)-len(n.durable))...)
+	n.wasMapped = true
 	return any(&mapping{disk: f.disk, node: n}).(M), nil
 }
 
