@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
@@ -30,7 +31,8 @@ func processUse() (cpu time.Duration, rssAnon uint64) {
 }
 
 // maxMemoryBytes returns the hard memory limit of the container or the memory of the machine, or 0 if it is unknown.
-func maxMemoryBytes() uint64 {
+// It reads the limit only once, because that parses the mount table, and many parts of a starting broker need it.
+var maxMemoryBytes = sync.OnceValue(func() uint64 {
 	var s unix.Sysinfo_t
 	if unix.Sysinfo(&s) != nil {
 		return 0
@@ -40,4 +42,4 @@ func maxMemoryBytes() uint64 {
 		return min(limit, usable)
 	}
 	return usable // there is no hard limit, or none that can be read
-}
+})
