@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
@@ -67,17 +68,19 @@ func (t *table) next() (*client.Message, int, error) {
 	}
 }
 
-var (
-	totalsLabel = regexp.MustCompile(`(?i)^((grand |sub-?)?totals?|sum|summe|gesamt):?$`)
-	unitLabel   = regexp.MustCompile(`^(\([\pL%/°]{1,12}\)|\[[\pL%/°]{1,12}\]|[\p{Sc}%])$`)
-)
+var totalsLabel = regexp.MustCompile(`(?i)^((grand |sub-?)?totals?|sum|summe|gesamt):?$`)
+
+// unitLabel is compiled at its first use, because it takes a megabyte and would slow down the start of every command.
+var unitLabel = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^(\([\pL%/°]{1,12}\)|\[[\pL%/°]{1,12}\]|[\p{Sc}%])$`)
+})
 
 // checkRow looks for a row that a spreadsheet has beside its data. Its label alone could be a key or a tag, and an empty
 // body could be meant, so it is refused only if it has both.
 func (t *table) checkRow(row []string, m *client.Message) error {
 	first := strings.TrimSpace(row[slices.IndexFunc(row, hasText)])
 	lacksBody := len(m.Body) == 0 && !t.seen.NoBodyColumn
-	switch isLabel := totalsLabel.MatchString(first) || unitLabel.MatchString(first); {
+	switch isLabel := totalsLabel.MatchString(first) || unitLabel().MatchString(first); {
 	case isLabel && lacksBody:
 		return fmt.Errorf("the row %q has no body, and seems to hold totals or units: delete it, or give it a body", first)
 	case isLabel:
