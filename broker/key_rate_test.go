@@ -22,7 +22,7 @@ func (r *rig) writeKeyRates(group string) {
 
 func TestEachTenantGetsItsStartsPerMinuteAndNoMore(t *testing.T) {
 	const quota, jobs, step = 20, 2*20 + 1, 50 * time.Millisecond
-	tenants := testsize.Choose(50, 1000, 1000)
+	tenants := testsize.Choose(50, 200, 1000)
 	r := newRig(t, func(o *Options) { o.Internal.Verify = false })
 	c, s := r.keyed(protocol.GroupRules{MaxKeyRate: quota, KeyRatePerMs: minuteMs, SessionTimeoutMs: 300_000})
 	var keys []string

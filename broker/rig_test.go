@@ -16,6 +16,7 @@ import (
 	"github.com/leasemq/leasemq/broker/internal/front"
 	"github.com/leasemq/leasemq/broker/internal/leader"
 	"github.com/leasemq/leasemq/broker/internal/node"
+	"github.com/leasemq/leasemq/internal/storage/journal"
 	"github.com/leasemq/leasemq/internal/system/enginehook"
 	"github.com/leasemq/leasemq/internal/testing/logtest"
 	"github.com/leasemq/leasemq/internal/testing/testdir"
@@ -179,11 +180,25 @@ func (r *rig) until(what string, done func() bool) {
 	}
 }
 
-// advance moves the clocks in ticks.
+// advance moves the clocks in ticks. In the middle of a long time, it runs the timers only twice a minute.
 func (r *rig) advance(d time.Duration) {
-	for d > 0 {
-		step := min(d, 250*time.Millisecond)
-		r.clock.add(step)
+	const (
+		tick, longTick = 250 * time.Millisecond, 30 * time.Second
+		margin         = time.Hour // at each end, with ordinary ticks
+	)
+	for whole := d; d > 0; {
+		step := min(d, tick)
+		if whole-d >= margin && d-longTick >= margin {
+			step = longTick
+			r.e.node.Hold(func(*journal.Tx) {
+				for range longTick / tick { // the lease clock takes a larger step for an outage
+					r.clock.add(tick)
+					r.e.node.Lease.Tick(r.clock.Mono())
+				}
+			})
+		} else {
+			r.clock.add(step)
+		}
 		r.e.Tick()
 		r.e.FireDue()
 		r.loop.Wake()

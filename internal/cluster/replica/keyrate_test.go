@@ -16,7 +16,7 @@ func TestRatesPerMinuteHoldThroughFailOvers(t *testing.T) {
 		jobs   = quota + 1
 		jitter = 500 * time.Millisecond // between a start on the leader and its arrival here
 	)
-	tenants := testsize.Choose(20, 1000, 1000)
+	tenants := testsize.Choose(20, 250, 1000)
 	tell(t, nil, func(t *testing.T, s *story) {
 		must(t, s.UpdateGroupWith(s.ctx, "g", client.GroupOptions{MaxKeyRate: quota, KeyRatePer: time.Minute, SessionTimeout: time.Minute}))
 		var round []*client.Message

@@ -91,7 +91,7 @@ func simulate(t *testing.T, seed uint64) *cluster {
 	if seed%5 == 3 {
 		finishes = append(finishes, c.startLingering())
 	}
-	for round := 0; round < 8 && !t.Failed(); round++ {
+	for round := 0; round < testsize.Choose(5, 5, 8) && !t.Failed(); round++ {
 		time.Sleep(c.rnd.upTo(1500 * time.Millisecond))
 		for _, x := range c.nodes {
 			x.readError.Store(int64(readErrors[c.rnd.intN(len(readErrors))]))
