@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -113,7 +114,14 @@ func TestBurstOfBrokenConnectionsTakesFewLines(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n := strings.Count(string(rest), "BAD_FRAME"); n > 10 || !strings.Contains(string(rest), " times=95\n") {
+	summarized := 0 // a slow burst is summarized in several lines
+	for line := range strings.Lines(string(rest)) {
+		if _, times, ok := strings.Cut(strings.TrimSpace(line), " times="); ok && strings.Contains(line, "BAD_FRAME") {
+			n, _ := strconv.Atoi(times)
+			summarized += n
+		}
+	}
+	if n := strings.Count(string(rest), "BAD_FRAME"); n > 10 || summarized != 95 {
 		t.Errorf("%d lines about 100 connections:\n%s", n, rest)
 	}
 }
