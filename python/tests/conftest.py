@@ -9,6 +9,7 @@ import subprocess
 import sys
 import textwrap
 import time
+import zlib
 from pathlib import Path
 
 import pytest
@@ -47,6 +48,8 @@ def check_types(tmp_path, checker, source):
     source = textwrap.dedent(source)
     (tmp_path / "typed.py").write_text(source)
     env = os.environ | {"PYRIGHT_PYTHON_IGNORE_WARNINGS": "1"}  # it would look for a newer version
+    if cache := env.get("MYPY_CACHE_DIR"):  # checks that run at the same time must not share a cache
+        env["MYPY_CACHE_DIR"] = os.path.join(cache, str(zlib.crc32(source.encode())))
     command = [sys.executable, "-m", *checker, "typed.py"]
     done = subprocess.run(command, cwd=tmp_path, env=env, capture_output=True, text=True, timeout=PATIENCE)
     refused = {int(line) for line in re.findall(r"typed\.py:(\d+).* error:", done.stdout)}
