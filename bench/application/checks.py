@@ -7,7 +7,7 @@ from typing import Any
 
 import psycopg
 from customers import Order
-from deployment import GO_WORKERS, NODES, PYTHON_WORKERS, RELAYS, Deployment, Failure, request
+from deployment import EVENT_WORKER, GO_WORKERS, NODES, PYTHON_WORKERS, RELAYS, Deployment, Failure, request
 
 ACTIONS = ["confirm", "reserve", "charge", "ship"]
 
@@ -101,7 +101,7 @@ class Checks:
         """Shuts everything down, and checks the data of each node."""
         deployment = self._deployment
         expect("diverged nodes", [node for node in deployment.ask("cluster", "list") if node["diverged"]], [])
-        for name in [*PYTHON_WORKERS, *GO_WORKERS, *RELAYS, *NODES]:
+        for name in [*PYTHON_WORKERS, *GO_WORKERS, EVENT_WORKER, *RELAYS, *NODES]:
             deployment.shut_down(name)
         for node in NODES:
             deployment.run(deployment.programs / "leasemq", "log", "verify", f"--data={node}")

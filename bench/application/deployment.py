@@ -23,6 +23,11 @@ NODES = ["node-a", "node-b", "node-c"]
 RELAYS = ["relay-1", "relay-2"]
 PYTHON_WORKERS = ["python-1", "python-2"]
 GO_WORKERS = ["go-1", "go-2"]
+EVENT_WORKER = "events"
+EVENT_LEDGER = "events.done"
+EVENT_HANDLER = f"""body=$(cat)
+case "$LEASEMQ_JOB_ATTEMPT $body" in *'"reject"'*) exit 65 ;; '1 '*'"fail"'*) exit 1 ;; esac
+echo "$LEASEMQ_JOB_KEY $body" >> {EVENT_LEDGER}"""
 
 
 class Failure(Exception):
@@ -79,7 +84,7 @@ class Deployment:
         return f"127.0.0.1:{holder.getsockname()[1]}"
 
     def start_all(self) -> None:
-        names = [*NODES, *RELAYS, *PYTHON_WORKERS, *GO_WORKERS, "web"]
+        names = [*NODES, *RELAYS, *PYTHON_WORKERS, *GO_WORKERS, EVENT_WORKER, "web"]
         self.outdated.update(names)
         self._start_database()
         self._stack.callback(self._kill_all)
@@ -128,6 +133,9 @@ class Deployment:
             return [programs / "leasemq", "outbox", "relay", *flags]
         if name in PYTHON_WORKERS:
             return [sys.executable, "-m", "django", "leasemq_worker", "--app=shop.tasks:app"]
+        if name == EVENT_WORKER:
+            flags = ["--topic=events", "--group=events", "--workers=4"]
+            return [programs / "leasemq", "work", *flags, "--", "sh", "-c", EVENT_HANDLER]
         if name in GO_WORKERS:
             return [programs / "payments"]
         return [sys.executable, "-m", "django", "runserver", "--noreload", self.http[name]]

@@ -3,6 +3,7 @@
 Django views write orders through the outbox. A checkout with steps calls Go children, sleeps, and gets a signal over
 HTTP. Every process starts on version 0.12, and is upgraded under load. Then nodes, relays and workers are killed, and
 disks turn slow, with one faulty node at a time. The load continues until every kind of fault has occurred.
+Beside the orders, batches of events are stored as blocks. Some of their members are retried, and some are dead.
 
 .ci/application builds the programs and runs this script. It needs Linux.
 """
@@ -20,6 +21,7 @@ from pathlib import Path
 from checks import Checks, expect
 from customers import Customers
 from deployment import GO_WORKERS, INITDB, PATIENCE_S, PYTHON_WORKERS, Deployment
+from events import Events
 from faults import Faults, report
 from upgrade import upgrade
 
@@ -33,6 +35,8 @@ def run(deployment: Deployment, stack: ExitStack, seconds: int, seed: int) -> di
     deployment.start_all()
     customers = Customers(deployment, random.Random(rng.random()))
     stack.callback(customers.close)
+    events = Events(deployment)
+    stack.callback(events.stop)
     end = time.monotonic() + seconds
 
     taken_over = upgrade(deployment, customers, rng, pause_s=seconds / 50)
@@ -58,7 +62,7 @@ def run(deployment: Deployment, stack: ExitStack, seconds: int, seed: int) -> di
     report("end of the load")
     customers.stop_ordering()
     deployment.wait_until("all orders are shipped", all_are_shipped)
-    counts = checks.check_orders(customers.orders)
+    counts = checks.check_orders(customers.orders) | events.check()
     checks.check_leftovers(customers.orders)
     checks.check_nodes()
     return counts | taken_over | faults.counts

@@ -8,7 +8,7 @@ from functools import partial
 
 from checks import Checks
 from customers import EARLY_ORDERS, Customers
-from deployment import GO_WORKERS, NODES, PYTHON_WORKERS, RELAYS, Deployment
+from deployment import EVENT_WORKER, GO_WORKERS, NODES, PYTHON_WORKERS, RELAYS, Deployment
 from faults import report
 
 OUTBOX_ROWS = 20
@@ -34,7 +34,7 @@ def upgrade(deployment: Deployment, customers: Customers, rng: random.Random, pa
     for order in early:
         deployment.wait_until(f"order {order.id} awaits its approval", partial(checks.awaits_approval, order))
 
-    for name in rng.sample(NODES, len(NODES)) + rng.sample(workers, len(workers)):
+    for name in rng.sample(NODES, len(NODES)) + rng.sample(workers, len(workers)) + [EVENT_WORKER]:
         checks.await_workers(workers)
         with down_for_upgrade(deployment, name):
             customers.raise_failure()
